@@ -138,7 +138,7 @@ class PrivateKey:
 
     @classmethod
     def from_seed(cls, seed: bytes) -> PrivateKey:
-        """Return the key that follows from ``seed``: only for test vectors and simulations."""
+        """Return the key that follows from ``seed``, which must be as secret and as random as a key."""
         number = int.from_bytes(sha256(seed).digest()) % (ORDER - 1) + 1
         return cls(ec.derive_private_key(number, ec.SECP256R1()))
 

@@ -1118,6 +1118,56 @@ tests:
           - labels: '{alertname="LedgerUnassignedCallsExpiring", instance="ill"}'
             value: 1
 
+  # LedgerPartnerSilent: half an hour without its records, which is no second ticket for the missing calls
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_pair_silence_seconds{job="ledgerd",instance="well",partner="beta"}'
+        values: "600x20"
+      - series: 'ledgerd_pair_silence_seconds{job="ledgerd",instance="ill",partner="beta"}'
+        values: "4000x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="ill",partner="beta",outcome="paired"}'
+        values: "100x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="ill",partner="beta",outcome="only_ours"}'
+        values: "50x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 16m
+        exp_samples:
+          - labels: '{alertname="LedgerPartnerSilent", instance="ill"}'
+            value: 1
+
+  # LedgerPartnerDisagrees: over 2 %, but not a few calls on a quiet trunk
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="well",partner="beta",outcome="paired"}'
+        values: "1000x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="well",partner="beta",outcome="differing"}'
+        values: "20x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="well",partner="beta",outcome="not_compared"}'
+        values: "500x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="quiet",partner="beta",outcome="paired"}'
+        values: "10x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="quiet",partner="beta",outcome="differing"}'
+        values: "4x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="ill",partner="beta",outcome="paired"}'
+        values: "100x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="ill",partner="beta",outcome="differing"}'
+        values: "3x20"
+      - series: 'ledgerd_pair_calls{job="ledgerd",instance="ill",partner="beta",outcome="only_theirs"}'
+        values: "2x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 16m
+        exp_samples:
+          - labels: '{alertname="LedgerPartnerDisagrees", instance="ill"}'
+            value: 1
+
   # LedgerLevelFastBurn: a bad hour or six, but not a quiet night with one bad call, or an incident that is over
   - interval: 1m
     input_series:

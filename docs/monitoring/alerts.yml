@@ -390,6 +390,30 @@ groups:
           description: "The share of bad calls is above the limit. The Service levels page lists the bad calls by day. See docs/operate/runbook.md, A service level is at risk."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-service-level-is-at-risk"
 
+      - alert: LedgerPartnerSilent
+        expr: >-
+          ledgerd_pair_silence_seconds > 1800
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.partner }} has recorded none of your calls with it for {{ $value | humanizeDuration }}"
+          description: "Its CDRs may no longer reach its node. See docs/operate/runbook.md, A partner's records stop or disagree."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-partners-records-stop-or-disagree"
+
+      - alert: LedgerPartnerDisagrees
+        expr: >-
+          (sum without (outcome) (ledgerd_pair_calls{outcome=~"differing|only_ours|only_theirs"}) >= 5)
+          / sum without (outcome) (ledgerd_pair_calls{outcome=~"paired|differing|only_ours|only_theirs"}) > 0.02
+          unless ledgerd_pair_silence_seconds > 1800
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the last day's calls with {{ $labels.partner }} differ, or are at only one member"
+          description: "The Pairs page lists them with both records. See docs/operate/runbook.md, A partner's records stop or disagree."
+          runbook_url: "https://wiki.example/ledgerd/runbook#a-partners-records-stop-or-disagree"
+
   - name: ledger-agent
     rules:
       - alert: LedgerAgentDown

@@ -33,6 +33,8 @@ class LedgerctlCommands(Program):
         "Calls": {
             "submit": ("ctl.submit:submit", "Submit call records."),
             "export": ("ctl.export:export", "Write final records to Parquet, CSV or JSON files."),
+            "trunks": ("ctl.trunks.commands:trunks_app", "List, assign and remove the trunks of your partners."),
+            "pairs": ("ctl.trunks.pairs:pairs", "Compare your records of calls with another member's."),
             "numbers": ("ctl.numbers:numbers_app", "Show and change which member serves which phone numbers."),
             "mos": ("ctl.mos:mos", "Calculate the MOS of a call from delay, jitter and loss."),
             "energy": ("ctl.energy:energy_app", "Report the energy of calls, and compare locations by emissions."),
@@ -83,7 +85,6 @@ class LedgerctlCommands(Program):
         "Billing": {
             "init": ("carrier.init:init", "Create a carrier, which bills calls. For a node alone, use node init."),
             "partner": ("carrier.partner:partner_app", "Add a supplier or customer that does not run ledgerd."),
-            "trunks": ("ctl.trunks:trunks_app", "List, assign and remove the trunks of your partners."),
             "rates": ("carrier.rates:rates_app", "Change, list and look up rates."),
             "account": ("settle.balance:account_command", "Show who owes what, by period or by destination."),
             "books": ("carrier.books:books_app", "Close a month, enter fees, and show a statement of account."),

@@ -254,6 +254,52 @@ class AsyncClient(BaseClient):
         """
         return await self._run(self._level_causes(level, from_, to))
 
+    async def pairs(
+        self, member: str | None = None, *, from_: date | str | None = None, to: date | str | None = None
+    ) -> dict[str, Any]:
+        """Count how your records of calls compare with your partners'. Requires the ``private`` role.
+
+        Args:
+            member: Only the calls with this member.
+            from_: The first day (UTC); by default, six days before the last.
+            to: The last day, which is included; by default, today.
+
+        Returns:
+            The ``summary`` of ``GET /v1/pairs``, with the counts of each of the ``partners``.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
+        return await self._run(self._pairs(member, from_, to))
+
+    async def paired_calls(
+        self, member: str, day: date | str, *, kind: str | None = None, limit: int | None = None
+    ) -> list[dict[str, Any]]:
+        """List a day's calls with a member, each with both records. Requires the ``private`` role.
+
+        Args:
+            member: The other member.
+            day: The day (UTC) on which the calls were set up.
+            kind: Only the calls of one count, such as ``differing`` or ``their_side``.
+            limit: The most calls to return; by default, all.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
+        return await self._run(self._paired_calls(member, day, kind, limit))
+
+    async def record_pairs(self, tx_id: str, index: int) -> list[dict[str, Any]]:
+        """Find the other member's record of a call; a transit call has two. Requires the ``private`` role.
+
+        Args:
+            tx_id: The transaction of either member's record.
+            index: The record's position in that transaction.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
+        return await self._run(self._record_pairs(tx_id, index))
+
     async def record(self, tx_id: str, index: int) -> RecordAnswer:
         """Fetch one record.
 

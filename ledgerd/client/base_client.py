@@ -42,12 +42,9 @@ class _FindResponse(msgspec.Struct):
     looked_back_to_ms: int | None = None
 
 
-class _CausesResponse(msgspec.Struct):
-    causes: dict[str, Any] | None
-
-
 DEFAULT_URL: Final = "http://127.0.0.1:8080"
 RETRY_S: Final = 60.0
+PAIRED_CALLS_PER_PAGE: Final = 10_000
 FIND: Final = "/v1/records/find"
 
 
@@ -111,13 +108,43 @@ class BaseClient:
             search["until"] = str(response.looked_back_to_ms)
 
     def _level_causes(self, level: str, first: date | str | None, last: date | str | None) -> Steps[dict[str, Any]]:
-        days = {name: day for name, day in (("from", first), ("to", last)) if day is not None}
-        path = f"/v1/levels/why?{urlencode({'level': level, **days})}"
+        query = {"level": level, "from": first, "to": last}
+        causes: dict[str, Any] = (yield from self._await_field("/v1/levels/why", query, "causes"))["causes"]
+        return causes
+
+    def _await_field(self, path: str, query: Mapping[str, object], field: str) -> Steps[dict[str, Any]]:
+        """Repeat a request until the node has finished its work, and a field of the response is no longer null."""
+        given = urlencode({name: value for name, value in query.items() if value is not None})
+        target = f"{path}?{given}" if given else path
         while True:
             # The node holds each request for a while, so this needs no pause.
-            answer = yield from self._nodes.ask(Request(path), is_own=True)
-            if (causes := parse_success(_CausesResponse, answer, path).causes) is not None:
-                return causes
+            answer = yield from self._nodes.ask(Request(target), is_own=True)
+            if (document := parse_success(dict[str, Any], answer, target)).get(field, ()) is not None:
+                return document
+
+    def _pairs(self, member: str | None, first: date | str | None, last: date | str | None) -> Steps[dict[str, Any]]:
+        query = {"member": member, "from": first, "to": last}
+        summary: dict[str, Any] = (yield from self._await_field("/v1/pairs", query, "summary"))["summary"]
+        return summary
+
+    def _paired_calls(
+        self, member: str, day: date | str, kind: str | None, limit: int | None
+    ) -> Steps[list[dict[str, Any]]]:
+        calls: list[dict[str, Any]] = []
+        page = None
+        while limit is None or len(calls) < limit:
+            wanted = PAIRED_CALLS_PER_PAGE if limit is None else min(limit - len(calls), PAIRED_CALLS_PER_PAGE)
+            query = {"day": day, "kind": kind, "limit": wanted, "page": page}
+            answer = yield from self._await_field(f"/v1/pairs/{quote(member, safe='')}", query, "calls")
+            calls += answer["calls"]
+            if (page := answer["next_page"]) is None:
+                break
+        return calls
+
+    def _record_pairs(self, tx_id: str, index: int) -> Steps[list[dict[str, Any]]]:
+        answer = yield from self._await_field(f"{_record_path(tx_id, index)}/pairs", {}, "calls")
+        calls: list[dict[str, Any]] = answer["calls"]
+        return calls
 
     def _receipt(self, tx_id: str, index: int, reveal: str | Sequence[str]) -> Steps[Receipt]:
         from ledgerd.client.receipt import check_receipt

@@ -30,6 +30,7 @@ from ledgerd.base.schemas.governance import (
     RankedCandidate,
 )
 from ledgerd.base.schemas.levels import Breach, LevelWarning
+from ledgerd.base.schemas.pairs import PairSummaryAnswer, TrunkSuggestion
 from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
 from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
@@ -249,6 +250,7 @@ class NodeAnswers:
         asked_ms: when the node was asked, by this machine's clock.
         pending_since_ms: when the pending change of the voting set was scheduled.
         unvoted_slots: by the key id of each voter that lags, the slot of the first final block after its last vote.
+        pairs: None if the node pairs no calls, or the token may not see them.
         proof: None without a genesis file.
         unanswered: the paths without an answer, each with the reason.
     """
@@ -265,6 +267,9 @@ class NodeAnswers:
     votes: list[OpenVote] | None = None
     breaches: list[Breach] | None = None
     level_warnings: list[LevelWarning] | None = None
+    pairs: PairSummaryAnswer | None = None
+    trunk_partners: frozenset[str] = frozenset()
+    trunk_suggestions: Sequence[TrunkSuggestion] = ()
     keys: list[Key] | None = None
     members: list[MemberAnswer] | None = None
     recent: RecentBlocks | None = None

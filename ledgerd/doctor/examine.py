@@ -18,6 +18,7 @@ from ledgerd.doctor.findings import DoctorFinding, Level, bad, bytes_text, durat
 from ledgerd.doctor.job_findings import findings_of_jobs
 from ledgerd.doctor.level_findings import findings_of_levels
 from ledgerd.doctor.node_findings import findings_of_nodes
+from ledgerd.doctor.pair_findings import findings_of_pairs
 from ledgerd.doctor.time_left import (
     EXPIRY_ADVICE,
     FREE_BAD_BYTES,
@@ -65,7 +66,15 @@ def examine(answers: Answers) -> list[DoctorFinding]:
     of_settlement = [finding for each in answers.settlements for finding in _findings_of_settlement(each)]
     of_nodes = with_known_causes([*findings_of_nodes(answers), *findings_of_chain(answers)], answers)
     return sort_findings(
-        [*silent, *of_nodes, *findings_of_votes(answers), *findings_of_levels(answers), *of_agents, *of_settlement]
+        [
+            *silent,
+            *of_nodes,
+            *findings_of_votes(answers),
+            *findings_of_levels(answers),
+            *findings_of_pairs(answers),
+            *of_agents,
+            *of_settlement,
+        ]
     )
 
 

@@ -65,6 +65,7 @@ CHECKS: Final = {
     "versions": "whether nodes run different versions or rules",
     "governance": "open votes, stalled voting set changes, ejected members, retiring keys",
     "levels": "which members are in breach of a service level this month",
+    "pairs": "whether a partner's records of your calls stop or disagree; needs the private role",
     "allowance": "which members have used most of their daily allowance",
     "agent": "backlog, oldest waiting CDR, dead letters, free space, watched files",
     "mail": "whether the mail server accepts connections and messages",

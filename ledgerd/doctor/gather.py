@@ -18,6 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ledger.errors import EncodingError, InvalidProof, LedgerError
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id_of, genesis_from_json
+from ledger.util.time_units import DAY_MS
 from ledgerd.audit.light.client import HEADERS_MAX, LightClient
 from ledgerd.audit.light.follow import Follower
 from ledgerd.base.runtime.clock import now_ms
@@ -31,6 +32,7 @@ from ledgerd.base.schemas.governance import (
     RankedCandidate,
 )
 from ledgerd.base.schemas.levels import Breach, LevelWarning
+from ledgerd.base.schemas.pairs import PairSummaryAnswer, TrunkSuggestion
 from ledgerd.doctor.answers import (
     AgentAnswers,
     Answers,
@@ -52,6 +54,7 @@ from ledgerd.doctor.answers import (
     summarize_headers,
 )
 from ledgerd.doctor.findings import duration_text
+from ledgerd.levels.tally import date_of
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.light_source import ApiSource
 
@@ -62,6 +65,8 @@ TOTAL_TIMEOUT_FACTOR: Final = 6
 """Time limit for all answers of an address, as a multiple of that for one answer."""
 PROOF_S: Final = 60.0
 """Time limit for following a node from the genesis file on."""
+PAIRS_REQUESTS_MAX: Final = 5
+"""A node holds each request for two seconds while it is pairing."""
 DECISIONS: Final = "/v1/decisions"
 GOVERNANCE: Final = "/v1/governance"
 START_HINT: Final = (
@@ -297,7 +302,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
         except LedgerError as error:
             unanswered["/v1/light/headers"] = error.sentence()
     return replace(
-        node,
+        _with_pairs(client, node, unanswered),
         producers=producers,
         candidates=candidates,
         peers=peers,
@@ -313,6 +318,34 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
         pending_since_ms=pending.time_ms if pending is not None else None,
         unanswered=unanswered,
     )
+
+
+class _Trunk(msgspec.Struct):
+    partner: str
+
+
+class _TrunksAnswer(msgspec.Struct):
+    trunks: dict[str, _Trunk]
+    suggestions: list[TrunkSuggestion]
+
+
+def _with_pairs(client: Client, node: NodeAnswers, unanswered: dict[str, str]) -> NodeAnswers:
+    """Add the comparison of the calls since yesterday. Only a member's own standalone node answers that."""
+    try:
+        trunks = read_answer(_get(client, "/v1/pair-trunks"), _TrunksAnswer)
+    except LedgerError:
+        return node
+    partners = frozenset(trunk.partner for trunk in trunks.trunks.values())
+    node = replace(node, trunk_partners=partners, trunk_suggestions=trunks.suggestions)
+    path = f"/v1/pairs?from={date_of(node.status.now_ms // DAY_MS - 1)}"
+    try:
+        for _ in range(PAIRS_REQUESTS_MAX):
+            if (pairs := read_answer(_get(client, path), PairSummaryAnswer)).summary is not None:
+                break
+    except LedgerError as error:
+        unanswered["/v1/pairs"] = error.sentence()
+        return node
+    return replace(node, pairs=pairs)
 
 
 def _recent_blocks(source: ApiSource, final_height: int, producers: Producers) -> RecentBlocks:

@@ -44,12 +44,14 @@ function showSettlement(place, found, signal) {
 }
 
 /** The tabs whose views show data of the chain, with its time. */
-const DATED_TABS = ["overview", "calls", "quality", "energy", "blocks", "governance"];
+const DATED_TABS = ["overview", "calls", "pairs", "quality", "energy", "blocks", "governance"];
 
 const ROUTES = [
   [/^$/, (place, _, signal) => showOverview(place, { announce, voteNotice }, signal), "overview"],
   [/^calls$/, lazyView("./calls/call_list.js", "showCalls"), "calls"],
   [/^own$/, lazyView("./calls/own_calls.js", "showOwn"), "calls"],
+  [/^pairs$/, lazyView("./calls/pairs.js", "showPairs"), "pairs"],
+  [/^pairs\/(?<member>[a-z0-9-]+)$/, lazyView("./calls/pairs.js", "showPairedCalls"), "pairs"],
   [/^quality$/, lazyView("./calls/quality.js", "showQuality"), "quality"],
   [/^energy$/, lazyView("./calls/energy.js", "showEnergy"), "energy"],
   [/^compare\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)(?:\/(?<otherTx>[0-9a-f]{64})\/(?<otherIndex>\d+))?$/, lazyView("./calls/compare.js", "showComparison"), "calls"],

@@ -141,8 +141,10 @@ class Pairing[L: Leg]:
             if leg.start_ms > latest_ms - UNRESOLVED_MS
         ]
         clock.unresolved = dict(left[-UNRESOLVED_MAX:])
-        recent = [*clock.recent, *self.pairs[-SAMPLE_PAIRS:]][-SAMPLE_PAIRS:]
-        clock.recent = [(a, b) for a, b in recent if min(a.final_ms, b.final_ms) >= self._time_ms - keep_ms]
+        recent: list[LegPair[Leg]] = [*clock.recent, *self.pairs[-SAMPLE_PAIRS:]]
+        clock.recent = [
+            (a, b) for a, b in recent[-SAMPLE_PAIRS:] if min(a.final_ms, b.final_ms) >= self._time_ms - keep_ms
+        ]
 
     def _add(self, pairs: Sequence[LegPair[L]]) -> None:
         pairs = [pair for pair in pairs if abs(pair[0].start_ms - pair[1].start_ms) <= tolerances.SHIFT_MS_MAX]
@@ -178,7 +180,8 @@ class Pairing[L: Leg]:
         if len(likely) + len(clock.recent) < CALL_ID_PAIRS:
             likely = [*self.pairs, *_calls_to_rare_numbers(groups, RARE_CALLS_MAX), *_calls_of_equal_length(groups)]
         step = min(max(len(likely) // SAMPLE_PAIRS, 1), SAMPLE_SHARE)
-        sample = [*clock.recent, *likely[::step]][-max(SAMPLE_PAIRS, len(likely) // step) :]
+        sample: list[LegPair[Leg]] = [*clock.recent, *likely[::step]]
+        sample = sample[-max(SAMPLE_PAIRS, len(likely) // step) :]
         offset = fit_clock_offset(_offsets(sample, START_TIME), START_TIME)
         # A platform may report the answer as the start: take the time on which both carriers agree best.
         if offset.fit.near_ms >= SPREAD_MS_MIN:

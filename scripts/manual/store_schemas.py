@@ -24,7 +24,7 @@ from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.delivery import routed_batches
 from ledgerd.intake.agent.delivery.outbox import Outbox
 from ledgerd.intake.agent.inputs.table_progress import TableProgress
-from ledgerd.intake.vault import expired_records
+from ledgerd.intake.vault import expired_records, pair_settings
 from ledgerd.intake.vault.schema import PENDING_LEGS_SCHEMA
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.records.table.catalogue import CATALOGUE_NAME, Catalogue
@@ -87,6 +87,7 @@ def _vault(directory: Path) -> Sections:
         "Added when calls are first counted.": _declared_in(call_counts),
         "Added with the first batch from the router.": _declared_in(routed_batches),
         "Added when a trunk is first assigned through an agent.": _declared_in(agent_trunks),
+        "Added when a node first hears another member's pair key.": _declared_in(pair_settings),
         "Added on the carrier's chain. See ledgerd/carrier/billing/legs/batches.py.": [
             format_statement(PENDING_LEGS_SCHEMA)
         ],

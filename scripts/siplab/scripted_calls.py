@@ -55,6 +55,8 @@ class CallScript:
     is_late_offer: bool = False
     is_forked: bool = False
     """Another phone, which does not answer, first sends ringback."""
+    early_media_s: float = 0
+    """For how long both phones send audio before the answer."""
     other_gateway: OtherGateway | None = None
     video: str = ""
     """The position of a video line: ``first``, ``second``, or ``declined`` for a first one that is refused."""
@@ -93,6 +95,12 @@ class _Phone(Endpoint):
         self._requests: asyncio.Queue[Message] = asyncio.Queue()
         self._seen: set[str] = set()
         self._version = 0
+        self.early_answer = asyncio.get_running_loop().create_future()
+
+    def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
+        if data.startswith(b"SIP/2.0 183") and not self.early_answer.done():
+            self.early_answer.set_result(Message.parse(data).body)
+        super().datagram_received(data, addr)
 
     def handle_request(self, request: Message, _addr: tuple[str, int]) -> None:
         if request.one("CSeq") not in self._seen:
@@ -182,11 +190,16 @@ async def place_baresip_call(
         return HeardCall(call_id, 0, callee.audio.skipped_percent())
 
 
-async def place_call(proxy: tuple[str, int], places: tuple[Place, Place], script: CallScript) -> HeardCall:
-    """Make a call through a proxy that routes by the Request-URI. places: those of the caller and the callee."""
+async def place_call(
+    proxy: tuple[str, int], places: tuple[Place, Place], script: CallScript, callee_proxy: tuple[str, int] | None = None
+) -> HeardCall:
+    """Make a call through a proxy that routes by the Request-URI.
+
+    places: those of the caller and the callee. callee_proxy: the last proxy, if the call passes several.
+    """
     with ExitStack() as stack:
         caller = _Phone(proxy, places[0], script, script.caller, stack)
-        callee = _Phone(proxy, places[1], script, script.callee, stack)
+        callee = _Phone(callee_proxy or proxy, places[1], script, script.callee, stack)
         for phone in (caller, callee):
             await phone.open()
             stack.callback(phone.close)
@@ -233,8 +246,11 @@ async def _connect(caller: _Phone, callee: _Phone, stack: ExitStack) -> tuple[Di
         callee.respond(invite, 183, other.describe(is_offer=False), tag=other.tag)
         other.aim_at(invite.body)
         await other.audio.play(RINGBACK_S)
-    callee.respond(invite, 180)
-    await asyncio.sleep(RINGING_S)
+    if caller.script.early_media_s:
+        await _play_early_media(caller, callee, invite)
+    else:
+        callee.respond(invite, 180)
+        await asyncio.sleep(RINGING_S)
     caller.audio.read(0)
     caller.audio.received = 0
     callee.audio.sent = 0
@@ -248,6 +264,14 @@ async def _connect(caller: _Phone, callee: _Phone, stack: ExitStack) -> tuple[Di
     caller.aim_at(answer.body)
     callee.aim_at(ack.body or invite.body)
     return near, Dialog(call_id, near.remote, near.local, uri_of(invite.one("Contact")), invite.all("Record-Route"))
+
+
+async def _play_early_media(caller: _Phone, callee: _Phone, invite: Message) -> None:
+    callee.respond(invite, 183, callee.describe(is_offer=False))
+    callee.aim_at(invite.body)
+    async with asyncio.timeout(20):
+        caller.aim_at(await caller.early_answer)
+    await asyncio.gather(*(phone.audio.play(caller.script.early_media_s) for phone in (caller, callee)))
 
 
 async def _ring_back(script: OtherGateway, gateway: _Phone, callee: _Phone, stack: ExitStack) -> Message:

@@ -913,6 +913,13 @@ CREATE TABLE assigned_trunks (
     trunks BLOB NOT NULL
 );
 
+-- Added when a node first hears another member's pair key.
+
+CREATE TABLE pair_settings (
+    chain_id BLOB PRIMARY KEY,
+    settings BLOB NOT NULL
+);
+
 -- Added on the carrier's chain. See ledgerd/carrier/billing/legs/batches.py.
 
 CREATE TABLE pending_legs (

@@ -8,8 +8,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+import msgspec
 from aiohttp import hdrs, web
 
+from ledger.errors import FieldError
 from ledgerd.base.http.errors import (
     Overloaded,
     TooLarge,
@@ -19,6 +21,7 @@ from ledgerd.base.http.errors import (
 
 BODIES_BYTES_MAX: Final = 256 * 1024 * 1024
 """Maximum size of all request bodies in memory: one body may have 64 MiB, and clients may send slowly."""
+JSON_BYTES_MAX: Final = 4096
 BODY_PAUSE_S: Final = 30.0
 """The longest wait for more of a body."""
 BODY_BYTES_PER_S_MIN: Final = 1024
@@ -113,3 +116,12 @@ async def read_any_body(request: web.Request, *, bytes_max: int) -> bytes:
 
 def _too_large(bytes_max: int) -> TooLarge:
     return TooLarge("the body is too large", where="body", expected=f"at most {bytes_max} bytes")
+
+
+async def read_json[T](request: web.Request, kind: type[T], *, bytes_max: int = JSON_BYTES_MAX) -> T:
+    """Return the body of a request. Raises FieldError."""
+    body = await read_body(request, content_type="application/json", bytes_max=bytes_max)
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise FieldError(f"invalid request: {error}", where="body") from None

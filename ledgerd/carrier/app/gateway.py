@@ -25,7 +25,7 @@ from ledgerd.base.http.local_api import LOCAL_API
 from ledgerd.base.http.openapi import make_document, mount_document
 from ledgerd.base.http.probes import probe_routes, readiness_response
 from ledgerd.base.http.reading import is_open
-from ledgerd.base.http.request_bodies import BODY_MEMORY, BodyMemory, read_body
+from ledgerd.base.http.request_bodies import BODY_MEMORY, BodyMemory, read_body, read_json
 from ledgerd.base.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.base.schemas.types import Count, JsonObject, MemberName
 from ledgerd.carrier.app.access.changed_trunks import apply_changed_trunks
@@ -74,7 +74,7 @@ from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import Release
 from ledgerd.carrier.mediation.router.route_corrections import RouteQuery, RouteState, correct_routes
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.json_requests import read_json, read_query
+from ledgerd.carrier.service.json_requests import read_query
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ROUTES, add_uploads
 from ledgerd.carrier.upkeep.erasures.service.requests import ERASURE_ROUTES, add_erasure_requests
 from ledgerd.intake.agent.chain_agent import ChainAgent

@@ -1,7 +1,7 @@
 // Lists the calls found by a filter: newest, oldest or worst first. The address contains the filter, so it can be
 // shared.
 
-import { ApiError, callsUrl, fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { ApiError, callsUrl, fetchJson, isServed, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, emptyCell, pageHeading, syncNotices, userRecordsNote } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
 import { energyMj } from "./energy_figures.js";
@@ -31,7 +31,8 @@ export async function showCalls(main, { query }, signal) {
   // If the totals arrive in time, nothing on the page moves.
   await Promise.race([drawn, new Promise((resolve) => setTimeout(resolve, TOTALS_WAIT_MS))]);
   signal.throwIfAborted();
-  setContent(main, pageHeading("Calls"), h("p", { class: "pages" }, link("own", "Find your own calls by number or Call-ID")),
+  setContent(main, pageHeading("Calls"), h("p", { class: "pages" }, link("own", "Find your own calls by number or Call-ID"),
+    isServed() ? null : link("pairs", "Compare your calls with other members'")),
     filterPanel({ path: "calls", query: filters, more, choices, wrong: found.wrong }),
     found.problem ? filterProblemBanner(found.problem) : h("section", { class: "panel calls", "aria-label": "Calls found" },
       place, h("div", { class: "tools" }, orderLinks(filters, order), downloadLinks(filters)), syncNotices(found),

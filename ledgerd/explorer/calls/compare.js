@@ -1,7 +1,7 @@
-// Shows one call as two carriers recorded it, side by side: the seconds that each bills, and the differences.
-// The chain does not link the records of one call: the user names the second one, or picks a suggestion.
+// Shows one call as two carriers recorded it, side by side: the differences, and the seconds that each bills.
+// Without a link between the two records, the user names the second one, or picks a suggestion.
 
-import { fetchJson, queryString, mayBeSignedIn, viewUrl } from "../lib/api.js";
+import { fetchJson, fetchWhenReady, isServed, queryString, mayBeSignedIn, savedToken, viewUrl } from "../lib/api.js";
 import { sipResponseText } from "./call_list.js";
 import { choiceLinks, downloadButtons, muted, pageHeading, panel } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
@@ -17,6 +17,8 @@ const SUGGESTIONS_MAX = 6;
 const DIFFERENCE_SCORE_MAX = 90;
 /** Talk times that differ by less count as equal, as in ledger-settle. */
 const TALK_TOLERANCE_MS = 2_000;
+/** So do two MOS values of one scale that differ by at most this, as in the node's pairs. */
+const MOS_TOLERANCE_MILLI = 500;
 
 const positionOf = (found) => `${found.tx_id}/${found.index}`;
 
@@ -54,7 +56,7 @@ async function otherRecordForm(mine, signal) {
     panel("This record", h("p", { class: "lead" }, link(`record/${positionOf(mine)}`, f.utcSecond(mine.record.setup_ms), " UTC"), ` · ${mine.member_id}, ${mine.record.leg} · `,
       sipResponseText(mine.record.sip_code), ` · ${f.count(f.billedSeconds(f.talkMs(mine.record)))} s billed`)),
     partners ? panel("The partner's record of this call", h("p", { class: "lead" }, h("a", { href: `#/compare/${positionOf(mine)}/${partners}` }, "Side by side"),
-      muted(" · matched by settlement"))) : null,
+      muted(" · paired by the records' links"))) : null,
     panel("Select the other record", h("form", { class: "other", oninput: () => setContent(note), onsubmit: (event) => {
       event.preventDefault();
       goTo(event.target.elements.place.value);
@@ -74,9 +76,22 @@ async function otherRecordForm(mine, signal) {
   ];
 }
 
-/** Return the place of the other record of a call with a partner, if this reader may see settlement; else null. */
+/** Return a record's pairs; none if the reader may not see them. @param {string} place @param {AbortSignal} signal */
+export async function fetchPairs(place, signal) {
+  if (isServed() || !savedToken()) return [];
+  try {
+    return (await fetchWhenReady(`v1/records/${place}/pairs`, "calls", { signal })).calls;
+  } catch (error) {
+    if ([401, 403, 404].includes(error.status)) return [];
+    throw error;
+  }
+}
+
+/** Return the place of the other record of a call with a partner, if this reader may see it; else null. */
 async function partnersRecord(mine, signal) {
   if (!mayBeSignedIn()) return null;
+  const pair = (await fetchPairs(positionOf(mine), signal)).find((each) => each.method);
+  if (pair) return [pair.ours, pair.theirs].map(positionOf).find((place) => place !== positionOf(mine));
   const call = await requestSettlement(`/calls/${positionOf(mine)}`, { signal }).catch(() => null);
   return [call?.record_ours, call?.record_theirs].find((place) => place && place !== positionOf(mine)) ?? null;
 }
@@ -118,6 +133,8 @@ function comparisonView(sides, billing, codecs) {
   const more = Math.abs(seconds[0] - seconds[1]);
   const who = seconds[0] > seconds[1] ? one : other;
   return [
+    recordedBeside(sides, codecs, h("p", { class: "pages" }, sides.map((side) => link(`record/${positionOf(side)}`, `${side.member_id}: full record and proof`)),
+      h("a", { href: `#/compare/${positionOf(one)}` }, "Choose another record"))),
     h("section", { class: "panel bill", "aria-label": "Seconds billed" },
       sides.map((side, place) => h("div", null, h("h2", null, side.member_id, muted(` ${side.record.leg}`)),
         h("p", { class: "value" }, f.count(seconds[place]), h("span", { class: "unit" }, " s billed")),
@@ -128,8 +145,6 @@ function comparisonView(sides, billing, codecs) {
         h("p", { class: "note" }, more ? `${who.member_id} bills more` : "Both carriers bill the same duration"))),
     choiceLinks("Billing increment", BILLING.map(([name, text]) => [
       text, viewUrl(`compare/${positionOf(one)}/${positionOf(other)}`, { billed: name === BILLING[0][0] ? "" : name }), name === billing.name])),
-    recordedBeside(sides, codecs, h("p", { class: "pages" }, sides.map((side) => link(`record/${positionOf(side)}`, `${side.member_id}: full record and proof`)),
-      h("a", { href: `#/compare/${positionOf(one)}` }, "Choose another record"))),
   ];
 }
 
@@ -138,21 +153,30 @@ function comparisonView(sides, billing, codecs) {
  * records do not contain; `more` is added at the end.
  */
 export function recordedBeside(sides, codecs, more = null, known = []) {
+  return [
+    panel("Recorded values", valuesBeside(sides, codecs, known), more),
+    panel("Times", timeChart(sides), clockNote(sides)),
+  ];
+}
+
+/** Return the values of both records of a call, with their differences. `known`: as for recordedBeside. */
+export function valuesBeside(sides, codecs, known = []) {
   const [one, other] = sides;
   const rows = [...known, ...comparisonRows(sides, codecs)];
   const differing = rows.filter((row) => row.differs);
+  const hasTwoScales = new Set(sides.map(({ record }) => scaleOf(record)).filter(Boolean)).size > 1;
   return [
-    panel("Times", timeChart(sides), clockNote(sides)),
-    h("section", { class: "panel" }, h("h2", null, "Recorded values"),
-      h("p", { class: differing.length ? "warn" : "soft" }, differing.length
-        ? `Differs: ${differing.map((row) => row.name.split(",")[0].replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase())).join(", ")}.` : "No relevant differences."),
-      sideTable(sides, rows),
-      h("p", { class: "note" }, "Each carrier measures quality, packets and energy independently, so these values " +
-        "may differ."),
-      downloadButtons("two-records", () => rows.map((row) => ({ field: row.name, [one.member_id]: row.texts[0], [`${other.member_id}${one.member_id === other.member_id ? " (2)" : ""}`]: row.texts[1], differs: row.differs }))),
-      more),
+    h("p", { class: differing.length ? "warn" : "soft" }, differing.length
+      ? `Differs: ${differing.map((row) => row.name.split(",")[0].replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase())).join(", ")}.` : "No relevant differences.",
+    hasTwoScales ? " The two MOS values have different scales, and are not comparable." : null),
+    sideTable(sides, rows),
+    h("p", { class: "note" }, "Each carrier measures quality, packets and energy independently, so these values " +
+      "may differ slightly."),
+    downloadButtons("two-records", () => rows.map((row) => ({ field: row.name, [one.member_id]: row.texts[0], [`${other.member_id}${one.member_id === other.member_id ? " (2)" : ""}`]: row.texts[1], differs: row.differs }))),
   ];
 }
+
+const scaleOf = ({ quality }) => quality && `${quality.method} ${quality.band} ${quality.kind}`;
 
 /** Return the table rows: name, both values, and whether they differ although they should be equal. */
 function comparisonRows(sides, codecs) {
@@ -173,14 +197,19 @@ function comparisonRows(sides, codecs) {
     return { name, texts: [a, b].map((ms) => (ms ? f.utc(ms).slice(0, -4) : "never")), differs: isOff };
   };
   const mean = (show) => (record) => record.quality && show(record.quality.mean);
+  const [first, second] = sides.map(({ record }) => record);
+  const isMosOff = Boolean(scaleOf(first)) && scaleOf(first) === scaleOf(second)
+    && Math.abs(first.quality.mean.mos_milli - second.quality.mean.mos_milli) > MOS_TOLERANCE_MILLI;
   return [
+    { ...own("MOS", mean((m) => f.milli(m.mos_milli))), differs: isMosOff },
+    own("MOS method", (r) => r.quality && `${f.methodName(r.quality.method)}, ${f.words(r.quality.band)}`),
+    own("Loss", mean((m) => f.ppm(m.loss_ppm))), own("Jitter", mean((m) => f.usAsMs(m.jitter_us))), own("Round trip", mean((m) => (m.rtt_us ? f.usAsMs(m.rtt_us) : "not measured"))),
+    own("Packets from the caller", (r) => f.count(r.leg === "terminating" ? r.packets_received : r.packets_sent)),
+    own("Packets from the callee", (r) => f.count(r.leg === "terminating" ? r.packets_sent : r.packets_received)),
     near("Duration", f.talkMs, f.exactSeconds, TALK_TOLERANCE_MS),
     moment("Start, UTC", "setup_ms"), moment("Answered, UTC", "answer_ms"), moment("Ended, UTC", "end_ms"),
     same("SIP response", (r) => f.sip(r.sip_code)), same("Q.850 cause", (r) => f.q850(r.q850_cause)),
     same("Released by", (r) => r.released_by), same("Service", (r) => f.words(r.service)), same("Codec", (r) => codec(r.codec)),
-    own("MOS", mean((m) => f.milli(m.mos_milli))), own("MOS method", (r) => r.quality && `${f.methodName(r.quality.method)}, ${f.words(r.quality.band)}`),
-    own("Loss", mean((m) => f.ppm(m.loss_ppm))), own("Jitter", mean((m) => f.usAsMs(m.jitter_us))), own("Round trip", mean((m) => (m.rtt_us ? f.usAsMs(m.rtt_us) : "not measured"))),
-    own("Packets sent", (r) => f.count(r.packets_sent)), own("Packets received", (r) => f.count(r.packets_received)),
     own("CO\u2082e", (r) => r.energy && f.mass(r.energy.co2_ug)),
     own("On the chain", (_, side) => (side.promise.height ? `${side.promise.state}, block ${f.count(side.promise.height)}` : side.promise.state)),
     own("Unusual values", (_, side) => side.flags.map((flag) => flag.name).join(", ") || "nothing"),

@@ -5,6 +5,7 @@ import { fullId, muted, pageHeading, panel, stateTag } from "../lib/components.j
 import { factList, h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { loadModule } from "../lib/modules.js";
+import { showRecordPairs } from "./record_pairs.js";
 import { recordPanels, streamSummary } from "./record_panels.js";
 
 /** Show the record at `tx` and `index`. */
@@ -12,12 +13,14 @@ export async function showRecord(main, { tx, index }, signal) {
   const [found, { codecs }] = await Promise.all([
     fetchJson(`v1/records/${tx}/${index}`, { signal }), fetchJson("v1/explore/codecs", { signal })]);
   const { record, promise } = found;
+  const pairs = h("div");
   setContent(main,
     pageHeading("Call record ", stateTag(promise.state)),
     h("p", { class: "lead" }, summary(record), muted(" · reported by "), link(`member/${found.member_id}`, found.member_id)),
     h("p", { class: "pages" }, link(`compare/${tx}/${index}`, "Compare with the other carrier's record"), link(`tx/${tx}`, "All records in this transaction")),
     flagsView(found.flags),
     found.written_flags.length ? h("p", { class: "banner" }, "Flagged by the members' rules: ", link("governance", found.written_flags.join(", "))) : null,
+    pairs,
     recordPanels(record, codecs),
     panel("On the chain", factList(
       ["State", [stateTag(promise.state), " ", muted(PROMISES[promise.state] ?? "")]],
@@ -33,6 +36,7 @@ export async function showRecord(main, { tx, index }, signal) {
       ["Party commitment", [fullId(record.party_commitment), muted(" The chain stores this commitment instead of numbers, names and addresses.")]],
     )),
     proofPanel(found, tx, index));
+  if (record.link) showRecordPairs(pairs, `${tx}/${index}`, codecs, signal);
   return "Call record";
 }
 

@@ -1,6 +1,6 @@
 // A level's own page: the member's gateways, sources, prefixes, codecs and hours, ranked by their bad calls.
 
-import { ApiError, fetchJson, isServed, queryString, savedToken, saveToken, viewUrl } from "../lib/api.js";
+import { ApiError, fetchWhenReady, isServed, queryString, savedToken, saveToken, viewUrl } from "../lib/api.js";
 import { errorBanner, field, pageHeading, panel } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h, setContent, table } from "../lib/dom.js";
@@ -30,7 +30,8 @@ export async function showLevelCauses(main, { query }, signal) {
   const load = async (token = savedToken()) => {
     setContent(results, h("p", { class: "empty-note", role: "status" }, "The node is analysing your calls."));
     try {
-      const causes = await fetchCauses(query, token, signal);
+      const path = `v1/levels/why${queryString({ level: query.level, from: query.from, to: query.to })}`;
+      const { causes } = await fetchWhenReady(path, "causes", { signal, token });
       // A refused token must not replace the one with which the user is signed in.
       if (token !== savedToken()) saveToken(token);
       first.value = causes.first_day;
@@ -58,13 +59,6 @@ export async function showLevelCauses(main, { query }, signal) {
   setContent(main, pageHeading(title), h("div", { class: "governance" }, form, results));
   load();
   return title;
-}
-
-async function fetchCauses({ level, from, to }, token, signal) {
-  for (;;) {
-    const { causes } = await fetchJson(`v1/levels/why${queryString({ level, from, to })}`, { signal, token });
-    if (causes) return causes;
-  }
 }
 
 function tokenForm(load) {

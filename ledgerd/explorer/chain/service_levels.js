@@ -1,6 +1,6 @@
 // The Service levels page: each level of a month by member and by day. Every count leads to its calls.
 
-import { fetchFile, fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { fetchFile, fetchJson, fetchWhenReady, isServed, queryString, savedToken, viewUrl } from "../lib/api.js";
 import { downloadButton, field, pageHeading, panel } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
 import { h, link, setContent, table, update } from "../lib/dom.js";
@@ -27,6 +27,7 @@ export async function showServiceLevels(main, { query }, signal) {
     const needsGrids = !answer.is_counting && answer.carbon_levels.length > 0;
     return { ...answer, grids: needsGrids ? await fetchGrids(answer.results, signal) : null };
   };
+  let sides = [];
   const draw = (answer) => {
     const { results } = answer;
     update(
@@ -38,7 +39,7 @@ export async function showServiceLevels(main, { query }, signal) {
     update(
       panels,
       results.levels.length
-        ? results.levels.map((level) => levelPanel(level, answer))
+        ? results.levels.map((level) => levelPanel(level, answer, sides))
         : panel(null, h("p", { class: "empty-note" }, "No service level was in force for this month.")),
       reportsPanel(results),
     );
@@ -54,12 +55,35 @@ export async function showServiceLevels(main, { query }, signal) {
   draw(answer);
   const page = h("div", { class: "governance" }, warning, panel(null, monthForm(month), range), panels);
   setContent(main, pageHeading(TITLE), page);
+  // Pairing a month can take minutes, so the verdicts do not wait for it.
+  let isPairing = false;
+  const drawSides = async () => {
+    if (isPairing) return;
+    isPairing = true;
+    sides = await fetchSides(month, signal);
+    isPairing = false;
+    draw(answer);
+  };
+  drawSides();
   keepFresh(signal, async () => {
     const latest = await fetchWithGrids();
-    if (!latest.is_counting) draw(latest);
-    return !latest.is_counting;
+    if (latest.is_counting) return false;
+    answer = latest;
+    draw(answer);
+    drawSides();
+    return true;
   });
   return TITLE;
+}
+
+/** Return where the bad calls with partners lost packets; none if the reader may not see that, or the node cannot say. */
+async function fetchSides(month, signal) {
+  if (isServed() || !savedToken()) return [];
+  const path = `v1/levels/sides${queryString({ month })}`;
+  return fetchWhenReady(path, "sides", { signal }).then(
+    ({ sides }) => sides,
+    () => [],
+  );
 }
 
 /** @param {string} month */
@@ -109,7 +133,9 @@ function ontoggle({ target }) {
   else openSections.delete(target.dataset.section);
 }
 
-function levelPanel(level, { results: { month }, words, not_established: allDoubts, carbon_levels: carbon, grids }) {
+function levelPanel(level, answer, sides) {
+  const { words, not_established: allDoubts, carbon_levels: carbon, grids } = answer;
+  const { month } = answer.results;
   const doubts = allDoubts.filter((doubt) => doubt.level === level.name);
   const verdictOf = (result) =>
     doubts.some((doubt) => doubt.member_id === result.member_id) ? "not established" : result.verdict;
@@ -154,6 +180,7 @@ function levelPanel(level, { results: { month }, words, not_established: allDoub
       hidden: true,
     }),
     doubts.map(doubtNote),
+    sides.filter((each) => each.level === level.name).map(({ text }) => h("p", { class: "note" }, `${text}.`)),
     carbon.includes(level.name) && gridsView(level, grids),
     h("p", null, h("a", { href: causesUrl(level.name, month) }, "Find the cause of your own bad calls")),
     level.members.filter((result) => result.user_covered).map(userRecordsNote),

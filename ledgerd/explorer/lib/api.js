@@ -48,6 +48,18 @@ export const fetchJson = async (path, options) => (await fetchAnswer(path, optio
 export const fetchText = async (path, options) => (await fetchAnswer(path, options)).text();
 export const fetchFile = async (path, options) => (await fetchAnswer(path, options)).blob();
 
+/**
+ * Return the JSON at `path` once its field `name` is not null. The node holds each request for a while.
+ * `onWait` is called whenever a request has ended without a result.
+ */
+export async function fetchWhenReady(path, name, { onWait = () => {}, ...options }) {
+  for (;;) {
+    const answer = await fetchJson(path, options);
+    if (answer[name] !== null) return answer;
+    onWait();
+  }
+}
+
 /** Return the start page of the carrier's service that runs this chain; "" if the node runs on its own. */
 export const serviceUrl = () => (/\/chains\/[^/]+\/$/.test(location.pathname) ? "../../" : "");
 

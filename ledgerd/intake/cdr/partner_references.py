@@ -199,9 +199,10 @@ class PartnerReferences:
                     references = [tag + each[ACCOUNT_TAG_BYTES:] for each in references]
                 made |= zip(places, references, strict=True)
         if self.is_for_all:
-            made |= {place: secrets.token_bytes(LINK_BYTES) for place in range(len(records)) if place not in made}
+            bare = (place for place, record in enumerate(records) if place not in made and not _has_reference(record))
+            made |= {place: secrets.token_bytes(LINK_BYTES) for place in bare}
         return [
-            _with_reference(record, made[place]) if place in made else record for place, record in enumerate(records)
+            with_reference(record, made[place]) if place in made else record for place, record in enumerate(records)
         ]
 
 
@@ -219,7 +220,12 @@ def announcement_id(document: str) -> str:
     return found[1].lower() if found else ""
 
 
-def _with_reference(record: CallRecord, link: bytes) -> CallRecord:
+def _has_reference(record: CallRecord) -> bool:
+    return isinstance(record, LinkedRecord) and any(record.link)
+
+
+def with_reference(record: CallRecord, link: bytes) -> CallRecord:
+    """Return a record with a link, in place of any other."""
     if isinstance(record, StreamRecord):
         # A streaming session has no partner.
         return record

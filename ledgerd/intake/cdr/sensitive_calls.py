@@ -21,6 +21,7 @@ from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.intake.cdr.emergency import is_emergency_call
 from ledgerd.intake.cdr.numbers import normalize_party
+from ledgerd.intake.cdr.pair_linker import PairLinker
 from ledgerd.intake.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.intake.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.intake.cdr.platforms.fields import UNSET, decode_object
@@ -56,6 +57,8 @@ class _ReducedDocument(msgspec.Struct, forbid_unknown_fields=True):
     announcement: str = ""
     """Id by which the call was announced to the partner, see ``ledgerd.intake.cdr.partner_references``."""
     extent: Extent = ""
+    pair_ends: str = ""
+    """The members at the call's ends, by a node's trunks. It is no part of the hash that identifies a resent CDR."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +73,7 @@ class SensitiveCallDetector:
     linking: PartnerReferences | None = None
     all_trunks: PartnerReferences | None = None
     """In a carrier's service, ``linking`` with the carrier's own trunks."""
+    pair_linker: PairLinker | None = None
 
     def may_occur_in(self, text: bytes) -> bool:
         """Return whether a text may contain sensitive calls, without parsing it."""
@@ -115,9 +119,11 @@ class SensitiveCallDetector:
             extent = self._extent_of(whole) if whole and marks_call else ""
             call = whole and self._without_parties(whole)
             call = call and replace(call, is_sensitive=marks_call)
-            reduced = _ReducedDocument(None, replace(source, call=call, raw=""), announcement, extent)
+            part = replace(source, call=call, raw="")
+            reduced = _ReducedDocument(None, part, announcement, extent, self._pair_ends_of(whole))
         else:
-            reduced = _ReducedDocument(self._without_parties(source), None, announcement, self._extent_of(source))
+            call = self._without_parties(source)
+            reduced = _ReducedDocument(call, None, announcement, self._extent_of(source), self._pair_ends_of(source))
         try:
             found = read_reduced(_encode_reduced(reduced))
         except EncodingError:
@@ -129,6 +135,9 @@ class SensitiveCallDetector:
             # The call contains invalid Unicode, or a number of more than 64 bits.
             raise EncodingError("the CDR contains a value that cannot be stored", where="cdr") from None
         return cast("S", found)
+
+    def _pair_ends_of(self, call: SourceCall | None) -> str:
+        return self.pair_linker.ends_of(call).as_text() if call and self.pair_linker else ""
 
     def _extent_of(self, call: SourceCall) -> Extent:
         if self.all_trunks is None or is_unbridged_leg(cdr := parse_cdr(call.raw)):
@@ -169,8 +178,9 @@ NO_LIST: Final = SensitiveCallDetector()
 def _encode_reduced(reduced: _ReducedDocument) -> bytes:
     """Encode a document without its unset optional fields: its hash identifies a resent CDR."""
     document = msgspec.to_builtins(reduced)
-    if not reduced.extent:
-        del document["extent"]
+    for optional in ("extent", "pair_ends"):
+        if not document[optional]:
+            del document[optional]
     holder, name = (document["part"], "call") if reduced.part else (document, "sensitive_call")
     while holder[name] is not None and len(holder[name]) > _FIELDS_OF_1_2 and not holder[name][-1]:
         holder[name] = holder[name][:-1]

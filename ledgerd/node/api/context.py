@@ -38,12 +38,15 @@ class ApiParts:
         profile: settings for building call records from CDRs; without it, no CDRs are accepted.
         has_agent: an agent is going to be connected, to write the records.
         has_partners: the agent adds the partner references of agreements to records, so that their calls are settled.
+        pairs_calls: the node is standalone, and has an agent to give its trunks to.
+        links: the file with the keys of the member's agreements.
+        is_open_to_anyone: reading needs no token, although the node is not for development.
         now_ms: returns the present time in milliseconds since 1970.
         log_key: signs checkpoints of final blocks; None: none are published.
         witnesses: keys of the witnesses whose cosignatures are accepted.
         has_records_table: if not, requests that need the table of final records are refused.
         records: directory for the table of final records; None: a temporary one.
-        records_secret: authenticates the table's catalogue, and the tickets of users' calls.
+        records_secret: the member's secret. It authenticates the table's catalogue and the tickets of users' calls.
         records_retention_ms: age at which the table's partitions are dropped; None: never.
         records_archive: where closed partitions are copied to.
         shortens_links: as in ``RecordTable``.
@@ -59,6 +62,9 @@ class ApiParts:
     profile: CarrierProfile | None = None
     has_agent: bool = False
     has_partners: bool = False
+    pairs_calls: bool = False
+    links: Path | None = None
+    is_open_to_anyone: bool = False
     now_ms: Callable[[], int] = clock.now_ms
     log_key: LogKey | None = None
     witnesses: Sequence[NoteKey] = ()

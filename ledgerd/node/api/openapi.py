@@ -23,6 +23,8 @@ from ledgerd.node.api.levels.causes import ROUTES as LEVEL_CAUSE_ROUTES
 from ledgerd.node.api.levels.endpoints import ROUTES as LEVEL_ROUTES
 from ledgerd.node.api.levels.energy import ROUTES as ENERGY_ROUTES
 from ledgerd.node.api.messages.routes import ROUTES as MESSAGE_ROUTES
+from ledgerd.node.api.pairs.endpoints import ROUTES as PAIR_ROUTES
+from ledgerd.node.api.pairs.trunk_endpoints import ROUTES as TRUNK_ROUTES
 from ledgerd.node.api.records.routes import ROUTES as RECORD_ROUTES
 from ledgerd.node.api.settlement_api import SettlementApi
 from ledgerd.node.core.monitoring.node_status import NodeStatus
@@ -74,6 +76,8 @@ _LEDGER_ROUTES: Final[tuple[Route, ...]] = (
     *LEVEL_ROUTES,
     *LEVEL_CAUSE_ROUTES,
     *ENERGY_ROUTES,
+    *PAIR_ROUTES,
+    *TRUNK_ROUTES,
     *CALL_ROUTES,
     *MESSAGE_ROUTES,
 )

@@ -20,14 +20,11 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.agent.agent import Agent
 from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_all_trunks, parse_partners
 from ledgerd.intake.cdr.trunks.assigned import Trunk, table_of, trunks_in, trunks_of_cdr
-from ledgerd.intake.cdr.trunks.owners import find_owner
-from ledgerd.intake.cdr.trunks.trunk_fields import without_numbers
-from ledgerd.intake.cdr.trunks.trunk_lists import TRUNKS_MAX, Assignment, SeenTrunk, TrunkList
+from ledgerd.intake.cdr.trunks.trunk_lists import Assignment, TrunkList, list_seen_trunks
+from ledgerd.intake.vault.recent_calls import read_recent_calls
 from ledgerd.intake.vault.reference_secrets import read_reference_secrets
 from ledgerd.intake.vault.vault import Vault
 
-SAMPLE_CALLS: Final = 2_000
-"""Number of recent calls from which trunks are suggested."""
 LINKS_POLL_INTERVAL_S: Final = 2.0
 
 _TABLE: Final = "assigned_trunks"
@@ -50,28 +47,11 @@ class TrunkAssignments:
 
     def list_trunks(self) -> TrunkList:
         """Return the assigned trunks and those of recent calls, without their times. Blocks; raises StoreError."""
-        vault = self._agent.vault
         assigned = self._with_configured(self._stored)
-        calls = Counter[Trunk]()
-        for record in vault.records_before(None, SAMPLE_CALLS):
-            if (view := vault.private_view(record.record_key, record.number)) is not None:
-                texts = {name: field.value.decode("utf-8", "replace") for name, field in view.fields.items()}
-                calls.update(trunks_of_cdr(texts.get("addresses", ""), texts.get("raw", "")))
+        recent = read_recent_calls(self._agent.vault)
+        calls = Counter(trunk for call in recent for trunk in trunks_of_cdr(call.address, call.raw))
         tables = {partner: table_of(trunks) for partner, trunks in assigned.items()}
-        matcher = parse_all_trunks(self._member_id, tables, {}).matcher
-        seen = [
-            SeenTrunk(
-                field=trunk.field,
-                value=trunk.value,
-                direction=trunk.direction,
-                calls=count,
-                first_ms=0,
-                last_ms=0,
-                partner=find_owner(matcher, trunk),
-            )
-            for trunk, count in calls.most_common(TRUNKS_MAX)
-        ]
-        return TrunkList(assigned, without_numbers(seen, may_see_numbers=True))
+        return TrunkList(assigned, list_seen_trunks(calls, parse_all_trunks(self._member_id, tables, {}).matcher))
 
     async def assign(self, assignment: Assignment) -> None:
         """Replace a partner's trunks from the next call on. Raises LedgerError."""

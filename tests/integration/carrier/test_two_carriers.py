@@ -1,4 +1,4 @@
-"""The tutorials and the README's two carriers work as typed, on one or two machines (linked network namespaces)."""
+"""The tutorials work as typed, on one or two machines (linked network namespaces)."""
 
 import os
 import re
@@ -170,11 +170,11 @@ def wait_until_compared(machine, partner):
     wait_for(lambda: agreed.search(machine.run(f"ledgerctl account {partner} yesterday")), machine.everything)
 
 
-def check_the_readmes_difference(alpha, beta, start):
-    """Report one call as 600 and as 660 seconds, and wait until each carrier prints what the README shows."""
+def check_the_documented_difference(alpha, beta, start):
+    """Report one call as 600 and as 660 seconds, and wait until each carrier prints what the page shows."""
     append_cdrs(alpha.folder / "Master.csv", start, [("+447700900051", 600, "office", "beta")])
     append_cdrs(beta.folder / "Master.csv", start, [("+447700900051", 660, "alpha", "customer")])
-    (block,) = (block for block in blocks_of("README.md") if block.section == "See where two carriers disagree")
+    (block,) = (block for block in blocks_of("docs/start/two-carriers.md") if block.section == "See a difference")
     shown = re.sub(r"\d{4}-\d\d-\d\d [\d:]{8}", f"{start:%Y-%m-%d %H:%M:%S}", block.answer)
     assert wait_for_difference(alpha, block.commands) == shown
     mirrored = "alpha    differs: talk  incoming   United Kingdom Mobile  660 s  600 s   -0.0850 EUR"
@@ -233,7 +233,7 @@ def test_two_carriers_reach_an_agreed_balance(machines):
     assert "token" in alpha.run(f"! {unsigned}")
     alpha.run(f"echo {token.strip()} > token && {unsigned} --token-file token")
 
-    check_the_readmes_difference(alpha, beta, midnight + timedelta(hours=15))
+    check_the_documented_difference(alpha, beta, midnight + timedelta(hours=15))
 
 
 UPLOAD = """

@@ -28,6 +28,7 @@ pytestmark = [pytest.mark.xdist_group("documents"), pytest.mark.usefixtures("tok
 VERIFY = "tests/ledgerd/cli/verify"
 NODE_PAGE = "tests/integration/operations/test_node_page.py"
 JOIN_PAGE = "tests/integration/cluster/test_join_page.py"
+PAIRS = "tests/integration/node/api/pairs/test_pairs.py"
 BILLED_ELSEWHERE = "tests/ledgerd/carrier/mediation/trunks/test_billed_elsewhere.py"
 ELSEWHERE = {
     ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
@@ -98,6 +99,10 @@ ELSEWHERE = {
         "tests/integration/project/test_wheel.py",
     ),
     ("README.md", "Run a cluster"): (3, "tests/integration/cluster/test_development_network.py"),
+    ("README.md", "See where two carriers disagree"): (1, "tests/integration/cluster/test_development_network.py"),
+    ("docs/operate/pairs.md", "Add a trunk"): (1, PAIRS),
+    ("docs/operate/pairs.md", "If a gateway changes Call-IDs"): (1, PAIRS),
+    ("docs/operate/pairs.md", "Compare"): (1, PAIRS),
     ("docs/operate/node.md", "Upgrade a node or agent"): (
         1,
         "tests/integration/cluster/test_upgrade_and_rollback.py",

@@ -17,6 +17,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.access import Bearer, token_digest
 from ledgerd.base.http.errors import Forbidden, NotFound, Unauthorized
 from ledgerd.base.http.json_responses import json_response
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import ADMIN_ROLES, ROLES, edit_tokens, new_token, read_tokens
@@ -29,7 +30,7 @@ from ledgerd.carrier.backoffice.payments.money_routes import MONEY
 from ledgerd.carrier.installation.activity import Activity, record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 
 
 class SignedInUser(msgspec.Struct, frozen=True):

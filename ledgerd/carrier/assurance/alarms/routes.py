@@ -13,6 +13,7 @@ from aiohttp import web
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.schemas.types import MemberName
@@ -25,7 +26,7 @@ from ledgerd.carrier.billing.books.records import CreditLimit
 from ledgerd.carrier.billing.books.requests import ShortText, choose_currency, parse_money
 from ledgerd.carrier.billing.books.views import MoneyProblem
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.rating.currencies import format_money
 
 ALARMS: Final = web.AppKey("alarms", AlarmWatch)

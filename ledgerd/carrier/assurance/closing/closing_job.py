@@ -20,6 +20,7 @@ from aiohttp import web
 from ledger.errors import LedgerError
 from ledger.storage.durable_files import disk_errors, replace_file
 from ledgerd.base.http.errors import ChangeNotAllowed
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.tasks import cancel_tasks
@@ -29,7 +30,6 @@ from ledgerd.carrier.backoffice.payments.money_routes import author_of, check_pa
 from ledgerd.carrier.billing.books.requests import ShortText
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.json_requests import read_json
 
 PATH: Final = "/v1/books/closing-job"
 START_WAIT_S: Final = 60

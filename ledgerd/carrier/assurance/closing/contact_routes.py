@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.fonts import warn_of_missing_font
 from ledgerd.base.schemas.types import MemberName
@@ -20,7 +21,7 @@ from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.contacts import Contact, parse_recipients, read_company_details, save_contacts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 
 
 class Contacts(msgspec.Struct, frozen=True):

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.carrier.assurance.reconciliation.open_items import make_open_items
@@ -53,7 +54,6 @@ from ledgerd.carrier.service.account_api.page_requests import BalanceRequest, Re
 from ledgerd.carrier.service.account_api.page_service import PageService
 from ledgerd.carrier.service.account_api.stated_balances import StatedBalance
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.rating.periods import EPOCH, Calendar, Cycle, parse_period_days, period_of
 
 _AddCauses = Callable[[AffectedPeriod, Sequence[Obstacle], tuple[int, int] | None], None]

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError, StoreError
 from ledgerd.base.http.errors import ServiceDown
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.backoffice.payments.money_routes import check_partner
@@ -37,7 +38,7 @@ from ledgerd.carrier.installation.mail_server import Attachment, Letter
 from ledgerd.carrier.service.account_api.page_requests import WebPageRequest
 from ledgerd.carrier.service.account_api.page_service import PageService
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.rating.periods import parse_period_days
 
 _SENDING: Final = Lock()

@@ -14,7 +14,7 @@ from aiohttp import hdrs, web
 
 from ledger.errors import FieldError, StoreError
 from ledgerd.base.http.errors import NotFound, TooLarge
-from ledgerd.base.http.request_bodies import read_body
+from ledgerd.base.http.request_bodies import read_body, read_json
 from ledgerd.base.http.routes import Content, Parameter, Route, file_response
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret
@@ -31,7 +31,6 @@ from ledgerd.carrier.installation.invoice_checks import FINDINGS, PACKAGE, Check
 from ledgerd.carrier.service.account_api.page_requests import UPLOAD_BYTES_MAX
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
 from ledgerd.carrier.service.uploads.uploaded_files import UploadState
 

@@ -19,6 +19,7 @@ from aiohttp import web
 
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
@@ -45,7 +46,7 @@ from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.router.step_size import READ_DOCUMENTS
 from ledgerd.carrier.mediation.trunks.trunks_file import declare_trunk
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.carrier.service.uploads.job_process import run_in_process
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
 from ledgerd.carrier.service.uploads.uploaded_files import UploadedFile, UploadState

@@ -19,6 +19,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from ledger.errors import FieldError
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route, file_response
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
@@ -36,7 +37,6 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import layout_of
 from ledgerd.carrier.mediation.router.dead_calls import calls_in
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.intake.agent.call_counts import DISCARDED, DISCARDED_UNDATED, DUPLICATE, RECEIVED, CountChanges
 from ledgerd.intake.agent.dead_letters.causes import cause_of
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file

@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 
 from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.carrier.backoffice.imports.importing import import_file
 from ledgerd.carrier.backoffice.imports.running_imports import IMPORTS, RunningImports
@@ -21,7 +22,7 @@ from ledgerd.carrier.billing.books.requests import ShortText
 from ledgerd.carrier.billing.corrections.corrections import normalize_reason
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.carrier.service.uploads.routes import UPLOADS
 from ledgerd.file_checks.web.wording import as_sentence, page_text
 

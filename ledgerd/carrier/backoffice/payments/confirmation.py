@@ -11,13 +11,13 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.carrier.backoffice.payments.money_routes import author_of
 from ledgerd.carrier.billing.books.requests import ShortText
 from ledgerd.carrier.installation.activity import ACTOR
 from ledgerd.carrier.installation.books_confirmation import confirm_books
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import read_json
 from ledgerd.node.backup.books_gap import BooksGap
 
 

@@ -14,6 +14,7 @@ from aiohttp import web
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound, ServiceDown
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
@@ -44,7 +45,7 @@ from ledgerd.carrier.billing.books.replay import AccountKey
 from ledgerd.carrier.billing.books.requests import EntryRequest, MonthlyFeeRequest, ShortText, choose_currency
 from ledgerd.carrier.billing.books.views import HeldAmount, MonthlyFeeView, OwnFigure, StatementOfAccount
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_query
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import EPOCH, format_period, parse_period_days, period_of
 

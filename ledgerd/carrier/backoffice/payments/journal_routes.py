@@ -16,6 +16,7 @@ from aiohttp import hdrs, web
 from ledger.errors import FieldError
 from ledger.texts import Setting, Text
 from ledgerd.base.http.errors import ServiceDown
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.base.tables.rendering import render_csv, render_workbook
@@ -33,7 +34,7 @@ from ledgerd.carrier.billing.books.records import AccountNames, AccountRole
 from ledgerd.carrier.billing.books.requests import ShortText
 from ledgerd.carrier.billing.books.views import UnbilledAmounts
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_query
 from ledgerd.rating.periods import EPOCH
 
 WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.schemas.types import MemberName
@@ -27,7 +28,7 @@ from ledgerd.carrier.billing.books.records import Entry, PaymentTerm, TermStart
 from ledgerd.carrier.billing.books.requests import Author, PaymentRequest, ShortText
 from ledgerd.carrier.billing.books.views import MoneyOverview, PaymentEntry, PaymentList
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.carrier.service.own_chain import has_own_account
 from ledgerd.rating.periods import EPOCH, format_period
 

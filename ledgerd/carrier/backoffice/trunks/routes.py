@@ -13,6 +13,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.backoffice.trunks.preview import affected_partners, preview_trunk
@@ -33,7 +34,7 @@ from ledgerd.carrier.mediation.trunks.trunks_file import (
     write_trunks,
 )
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.carrier.service.partner_rates import list_tariffs, quote_calls
 from ledgerd.intake.cdr.trunks.assigned import trunks_in
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration

@@ -23,7 +23,6 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.mediation.trunks.trunk_history import had_trunks, note_trunks
 from ledgerd.carrier.mediation.trunks.trunk_views import OneSidedPolicy
 from ledgerd.intake.cdr.partner_references import Partner, parse_partners
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
 from ledgerd.intake.cdr.trunks.assigned import Direction, Trunk, direction_of, table_of, trunks_in
 from ledgerd.intake.cdr.trunks.declarations import (
@@ -34,7 +33,7 @@ from ledgerd.intake.cdr.trunks.declarations import (
     rules_of_assignments,
     rules_of_declaration,
 )
-from ledgerd.intake.cdr.trunks.specificity import find_tie
+from ledgerd.intake.cdr.trunks.specificity import check_no_tie
 from ledgerd.intake.cdr.trunks.transfers import Transfer, apply_transfer, unused_name
 from ledgerd.intake.config.option_values import parse_tables
 from ledgerd.intake.config.options import read_toml
@@ -194,12 +193,7 @@ def _check_declaration(carrier: Carrier, document: Mapping[str, Any], name: str,
 
 
 def _check_no_tie(rules: Iterable[TrunkRule], partners: Sequence[Partner]) -> None:
-    for rule in rules:
-        if (tied := find_tie(rule, (other for partner in partners for other in partner.trunks))) is not None:
-            hint = "Add a condition that tells them apart, such as a tech prefix or a port"
-            if tied.since_ms or tied.until_ms < TIME_MS_MAX:
-                hint = "Set dates that do not overlap with those of that trunk, or remove it"
-            raise ConfigError(f"{tied.partner}'s trunk {tied.name} has the same conditions", hint=hint)
+    check_no_tie(rules, [other for partner in partners for other in partner.trunks])
 
 
 def declare_trunk(carrier: Carrier, name: str, trunk: TrunkDeclaration, *, may_replace: bool = False) -> None:

@@ -43,9 +43,14 @@ from ledgerd.intake.config.options import IntakeOptions
 from ledgerd.intake.vault.call_destinations import read_lrn
 from ledgerd.intake.vault.erasure import check_request, encode_party
 from ledgerd.intake.vault.erasure_search import batches_to_read
+from ledgerd.intake.vault.pair_settings import has_marked_calls
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.intake.vault.vault_files import ALL_MONTHS
 
+PAIR_LINKS_REMAIN: Final = (
+    "Pair links remain for ever: a partner can test a Call-ID against your shared calls, and also a number on a trunk "
+    "with --changes-call-ids"
+)
 NOT_COVERED: Final = (
     "Earlier backups and your platform's own CDRs still contain the data",
     "You and a partner can test a number against your shared calls until you both delete those days' link keys",
@@ -387,5 +392,7 @@ class CarrierErasure:
             invoice_checks=self._erase_checks(place) if place.chain else 0,
         )
         report.searched += 1
+        if records and has_marked_calls(vault):
+            report.notes.append(PAIR_LINKS_REMAIN)
         if data != ErasedData(place.name):
             report.erased.append(data)

@@ -6,7 +6,7 @@ Source: docs/operate/service-levels.md.
 from __future__ import annotations
 
 import time
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 from urllib.parse import urlencode
 
 import msgspec
@@ -128,14 +128,34 @@ def list_levels(
         return
     results = fetch_month(client, month, where="--month")
     judge = Judge.of_month(fetch_genesis(client), results)
+    sides = _fetch_sides(client, results.month)
     if at.as_json:
         doubts = msgspec.to_builtins(judge.doubts(results.levels))
-        print_json({**msgspec.to_builtins(results), "not_established": doubts})
-    else:
-        from_ms, until_ms = month_span_ms(results.month)
-        period = {"from": str(from_ms), "until": str(until_ms)}
-        members = [figures.member_id for figures in results.members]
-        print_results(results, judge, after_level=lambda level: print_grids(client, level, members, period))
+        print_json({**msgspec.to_builtins(results), "not_established": doubts, "sides": sides})
+        return
+    from_ms, until_ms = month_span_ms(results.month)
+    period = {"from": str(from_ms), "until": str(until_ms)}
+    members = [figures.member_id for figures in results.members]
+
+    def print_details(level: Level) -> None:
+        print_grids(client, level, members, period)
+        for each in sides or ():
+            if each["level"] == level.name:
+                print_line(each["text"])
+
+    print_results(results, judge, after_level=print_details)
+    if sides is None:
+        print_line("The node has not paired this month's calls yet, so the sides of bad calls are not shown.")
+
+
+def _fetch_sides(client: Client, month: str) -> list[dict[str, Any]] | None:
+    """Return where the bad calls with partners lost packets; None if that is not known yet. Verdicts do not wait."""
+    try:
+        sides: list[dict[str, Any]] | None = client.get(f"/v1/levels/sides?month={month}")["sides"]
+    except ApiFault as error:
+        is_not_offered = error.status in (401, 403, 404)
+        return [] if is_not_offered else None
+    return sides
 
 
 level_app.command("why")(why)

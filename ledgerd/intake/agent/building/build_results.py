@@ -9,6 +9,7 @@ import msgspec
 
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.numbers import is_national_number
+from ledgerd.intake.cdr.pair_linker import without_kept_ends
 from ledgerd.intake.cdr.platforms.questions import without_answer
 from ledgerd.intake.cdr.rows.export_ids import without_export_id
 from ledgerd.intake.vault.entries import EncodedEntry
@@ -86,4 +87,4 @@ def content_hash_input(platform: str, raw: str) -> str:
 
     The vault stores a keyed hash of this text as ``content``.
     """
-    return f"{platform}/{without_answer(without_export_id(raw))}"
+    return f"{platform}/{without_kept_ends(without_answer(without_export_id(raw)))}"

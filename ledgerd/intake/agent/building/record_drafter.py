@@ -34,7 +34,8 @@ from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.account_tags import commitments_in_accounts
 from ledgerd.intake.cdr.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
 from ledgerd.intake.cdr.call_routes import CallRoute, RoutingSlip, decode_slip, mark_of_routes, route_with_lrn
-from ledgerd.intake.cdr.partner_references import LINKS_SINCE_VERSION
+from ledgerd.intake.cdr.partner_references import LINKS_SINCE_VERSION, with_reference
+from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.ported_numbers import locate_lrn
 from ledgerd.intake.cdr.sensitive_calls import round_times
@@ -89,6 +90,8 @@ class _Side(msgspec.Struct, gc=False):
     """The caller and the callee as the side's trunk understood them; each is empty to take it from the CDR."""
     is_like_previous: bool = False
     """The previous side is of the same call, and has the same figures apart from the energy."""
+    only_end: str = ""
+    """INCOMING or OUTGOING if the call's other end has a record of its own."""
 
 
 class _Private(msgspec.Struct, gc=False):
@@ -121,6 +124,7 @@ class RecordDrafter:
         self._names = names
         self._version = version
         self._linking = profile.linking if version >= LINKS_SINCE_VERSION else None
+        self._pair_linker = profile.pair_linker if version >= LINKS_SINCE_VERSION else None
         self._profiles: dict[tuple[Leg | None, Service | None, bool], CarrierProfile] = {}
 
     def draft(self, calls: Sequence[CallToBuild]) -> tuple[list[CallRecord], list[BuiltRecord]]:
@@ -168,8 +172,10 @@ class RecordDrafter:
             return side, None
         caller, callee = slip.parties(1)
         profile = self._profile_of(call, leg, has_energy=False)
+        side.only_end = INCOMING
+        onward_parties = caller, callee or parties[1]
         return side, _Side(
-            _in_generation(onward, slip), first, bare, profile, routes[1], (caller, callee or parties[1])
+            _in_generation(onward, slip), first, bare, profile, routes[1], onward_parties, only_end=OUTGOING
         )
 
     def _draft_sides(self, sides: Sequence[_Side]) -> tuple[list[CallRecord], list[BuiltRecord]]:
@@ -194,6 +200,12 @@ class RecordDrafter:
             msgspec.structs.replace(draft.record, party_commitment=commitment, call_commitment=name)
             for draft, commitment, name in zip(drafts, commitments, known_as, strict=True)
         ]
+        if (linker := self._pair_linker) is not None:
+            records = [
+                with_reference(record, linker.link_of(side.source, key, side.only_end))
+                for record, side, key in zip(records, sides, keys, strict=True)
+            ]
+        # The link of an agreement replaces a pair link.
         if self._linking is not None:
             callers = [fields[_CALLER] for fields in values] if self._version >= ORIGIN_SINCE else []
             records = self._linking.add_references(

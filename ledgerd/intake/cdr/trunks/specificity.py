@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from ledger.errors import ConfigError
+from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.cdr.trunks.declarations import TrunkRule
 
 _ADDRESS_ONLY: Final = frozenset({"address"})
@@ -34,6 +36,16 @@ def find_tie(rule: TrunkRule, others: Iterable[TrunkRule]) -> TrunkRule | None:
         if is_alike and rule.fields == other.fields and not is_apart and len(most_specific([rule, other], "")) > 1:
             return other
     return None
+
+
+def check_no_tie(rules: Iterable[TrunkRule], others: Sequence[TrunkRule]) -> None:
+    """Raise ConfigError if one of some new rules would tie with a present one."""
+    for rule in rules:
+        if (tied := find_tie(rule, others)) is not None:
+            hint = "Add a condition that tells them apart, such as a tech prefix or a port"
+            if tied.since_ms or tied.until_ms < TIME_MS_MAX:
+                hint = "Set dates that do not overlap with those of that trunk, or remove it"
+            raise ConfigError(f"{tied.partner}'s trunk {tied.name} has the same conditions", hint=hint)
 
 
 def _outranks(rule: TrunkRule, other: TrunkRule, carrier: str) -> bool:

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Annotated, Final
 
 import msgspec
 
+from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.intake.cdr.trunks.assigned import Direction, Trunk
+from ledgerd.intake.cdr.trunks.call_sides import CallSides
+from ledgerd.intake.cdr.trunks.matching import TrunkMatcher
+from ledgerd.intake.cdr.trunks.owners import find_owner
+from ledgerd.intake.cdr.trunks.trunk_fields import without_numbers
 
 TRUNKS_MAX: Final = 1_000
 """The most trunks that are kept. Those with the fewest calls are deleted first."""
@@ -42,3 +48,34 @@ class TrunkList(msgspec.Struct, frozen=True):
 
     assigned: dict[str, list[Trunk]]
     seen: list[SeenTrunk]
+
+
+class CallAddresses(msgspec.Struct, frozen=True):
+    """Where a call came from and went to. Each is empty if it is unknown."""
+
+    source: str = ""
+    destination: str = ""
+    callee: str = ""
+    """The called number, e.g. `+442071838750`."""
+
+    @classmethod
+    def of(cls, sides: CallSides, callee: str) -> CallAddresses:
+        """Return those of a call."""
+        return cls(sides.address(INCOMING), sides.address(OUTGOING), callee if callee.startswith("+") else "")
+
+
+def list_seen_trunks(calls: Counter[Trunk], matcher: TrunkMatcher) -> list[SeenTrunk]:
+    """Return the trunks of recent calls with their partners, busiest first, and without their times."""
+    seen = [
+        SeenTrunk(
+            field=trunk.field,
+            value=trunk.value,
+            direction=trunk.direction,
+            calls=count,
+            first_ms=0,
+            last_ms=0,
+            partner=find_owner(matcher, trunk),
+        )
+        for trunk, count in calls.most_common(TRUNKS_MAX)
+    ]
+    return without_numbers(seen, may_see_numbers=True)

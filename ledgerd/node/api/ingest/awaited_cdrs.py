@@ -8,11 +8,10 @@ import msgspec
 
 from ledger.errors import LedgerError
 from ledger.state.daily_record_digests import earliest_setup_minute
-from ledger.state.rule_set_cache import rule_inputs_of
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.http.errors import CallEndsInFuture
 from ledgerd.intake.agent.building.build_results import BuiltRecord
-from ledgerd.intake.agent.building.record_builder import AwaitedRecord, RulesInForce
+from ledgerd.intake.agent.building.record_builder import AwaitedRecord, rules_of_state
 from ledgerd.intake.agent.chain_agent import ChainAgent
 from ledgerd.intake.cdr.call_routes import RoutingSlip, encode_slip
 from ledgerd.intake.cdr.record_checks import EndsInFuture
@@ -29,7 +28,7 @@ async def build_cdrs(context: Context, documents: Sequence[bytes], *, is_routed:
     agent = await context.agent_link.wait_for_agent()
     state = context.node.engine.head.chain.state
     # The agent polls the rules only once a minute, and an acknowledged record cannot be built again.
-    await agent.follow_rules(RulesInForce(state.protocol.decisions, rule_inputs_of(state), state.parameters, 0))
+    await agent.follow_rules(rules_of_state(state))
     now_ms = context.parts.now_ms()
     results = await agent.build_for_sender(
         documents,

@@ -1,7 +1,7 @@
 """Endpoint ``GET /v1/levels/why``: ranks the groups of the member's own calls by their bad calls above a level's limit.
 
-An analysis can outlast a request, so it is a task that repeated requests wait for. It exists only in memory, until its
-result is fetched or nobody has asked for some seconds. An erasure therefore has nothing to remove here.
+An analysis exists only in memory, until its result is fetched or nobody has asked for some seconds. An erasure
+therefore has nothing to remove here.
 
 Source: docs/operate/service-levels.md, "Find the cause of a breach".
 """
@@ -9,36 +9,31 @@ Source: docs/operate/service-levels.md, "Find the cause of a breach".
 from __future__ import annotations
 
 import asyncio
-import re
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import suppress
-from datetime import date
 from functools import partial
 from typing import Final, NamedTuple
 
 from aiohttp import web
-from msgspec import Meta
 
 from ledger.errors import ArchiveUnavailable, FieldError
 from ledger.state.daily_record_digests import AHEAD_SLOTS
 from ledger.state.transition import block_time_ms
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.month_blocks import has_call_shape, month_span_ms
-from ledgerd.base.http.errors import Overloaded
-from ledgerd.base.http.routes import Parameter, Route, text
-from ledgerd.base.runtime.tasks import cancel_tasks
+from ledgerd.base.http.routes import Parameter, Route
 from ledgerd.base.schemas.levels import LevelCauses, LevelCausesAnswer, LevelDay
 from ledgerd.intake.vault.call_destinations import shown_digits
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.levels.causes import ERASED, UNKNOWN, CauseCounter, PrivateGroups
 from ledgerd.levels.counting_loop import Conditions, LevelCounts
 from ledgerd.levels.level_history import read_final_block, read_final_header
-from ledgerd.levels.tally import MonthTally, date_of, day_of, judge_calls, month_of
+from ledgerd.levels.tally import MonthTally, date_of, judge_calls, month_of
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
+from ledgerd.node.api.day_parameters import DAY, read_day, read_days
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB, PAUSE_S, CountingJob, find_month_blocks
-from ledgerd.node.api.levels.endpoints import WAIT_S
+from ledgerd.node.api.long_requests import WAIT_S, LongRequests
 from ledgerd.node.api.month_levels import find_level, stored_final
 from ledgerd.node.api.records.own_fields import ends_of, is_erased, require_vault
 from ledgerd.node.api.vault_reader import VaultReader
@@ -49,12 +44,9 @@ SAMPLE_CALLS: Final = 200_000
 SLICE_CALLS: Final = 1_000
 SLICE_BLOCKS: Final = 500
 """A slice ends at either limit, so that the agent and other requests wait only briefly for the vault."""
-DAYS_MAX: Final = 366
 PREFIX_DIGITS: Final = 4
 """Enough for a country code and an area or a mobile network."""
 ANALYSES_MAX: Final = 4
-ABANDONED_S: Final = 10.0
-_DAY_PATTERN: Final = "[0-9]{4}-[0-9]{2}-[0-9]{2}"
 _HASH_RANGE: Final = 1 << 32
 
 
@@ -72,44 +64,15 @@ class _Counted(NamedTuple):
     is_partial: bool
 
 
-class Analyses:
-    """The analyses that are running, or whose result has not been fetched."""
+class _Analysis:
+    """Answers a question from the node's blocks, counts and vault."""
 
     def __init__(self, node: Backend, job: CountingJob) -> None:
         self._node = node
         self._job = job
-        self._tasks: dict[_Question, asyncio.Task[LevelCauses]] = {}
-        self._expiries: dict[_Question, asyncio.TimerHandle] = {}
 
-    async def wait_for(self, question: _Question, vault_reader: VaultReader) -> LevelCauses | None:
-        """Begin an analysis or join it; return None if it takes longer than a request. Raises LedgerError."""
-        if question in self._tasks:
-            self._expiries[question].cancel()
-        elif len(self._tasks) >= ANALYSES_MAX:
-            raise Overloaded("too many concurrent analyses", hint="Retry in a minute")
-        else:
-            self._tasks[question] = asyncio.create_task(self._analyse(question, vault_reader))
-        task = self._tasks[question]
-        self._expiries[question] = asyncio.get_running_loop().call_later(WAIT_S + ABANDONED_S, self._drop, question)
-        await asyncio.wait([task], timeout=WAIT_S)
-        if not task.done() or task.cancelled():
-            return None
-        if self._tasks.get(question) is task:
-            self._drop(question)
-        return task.result()
-
-    async def close(self) -> None:
-        """End all analyses."""
-        tasks = list(self._tasks.values())
-        for question in list(self._tasks):
-            self._drop(question)
-        await cancel_tasks(*tasks)
-
-    def _drop(self, question: _Question) -> None:
-        self._expiries.pop(question).cancel()
-        self._tasks.pop(question).cancel()
-
-    async def _analyse(self, question: _Question, vault_reader: VaultReader) -> LevelCauses:
+    async def run(self, question: _Question, vault_reader: VaultReader) -> LevelCauses:
+        """Return the rankings. Raises LedgerError."""
         node = self._node
         member_id = node.member_id or ""
         level = question.level
@@ -214,14 +177,14 @@ def _groups_of(fields: Mapping[str, bytes]) -> PrivateGroups:
     return PrivateGroups(ends.gateways or [UNKNOWN], ends.sources or [UNKNOWN], prefix)
 
 
-ANALYSES: web.AppKey[Analyses] = web.AppKey("analyses of levels", Analyses)
+_ANALYSES: Final = web.AppKey("analyses of levels", LongRequests)
 
 
 async def keep_analyses(app: web.Application) -> AsyncIterator[None]:
     """Give ``app`` its analyses, and end them with it."""
-    app[ANALYSES] = Analyses(app[CONTEXT].node, app[COUNTING_JOB])
+    app[_ANALYSES] = LongRequests(ANALYSES_MAX)
     yield
-    await app[ANALYSES].close()
+    await app[_ANALYSES].close()
 
 
 async def get_level_causes(request: web.Request) -> LevelCausesAnswer:
@@ -234,28 +197,14 @@ async def get_level_causes(request: web.Request) -> LevelCausesAnswer:
         raise FieldError("a level is required", where="level")
     node = request.app[CONTEXT].node
     today = block_time_ms(node.genesis, max(0, node.engine.final.slot)) // DAY_MS
-    last = _read_day(request, "to", today)
-    first = _read_day(request, "from", min(last, month_span_ms(month_of(last))[0] // DAY_MS))
-    if first > last:
-        raise FieldError("the first day is after the last", where="from", expected=f"{date_of(last)} or earlier")
-    if last - first >= DAYS_MAX:
-        raise FieldError("the period is too long", where="from", expected=f"at most {DAYS_MAX} days")
-    question = _Question(await find_level(node, request.query["level"], month_of(last)), range(first, last + 1))
-    causes = await request.app[ANALYSES].wait_for(question, require_vault(request))
+    last = read_day(request, "to", today)
+    days = read_days(request, first_by_default=min(last, month_span_ms(month_of(last))[0] // DAY_MS), last=last)
+    question = _Question(await find_level(node, request.query["level"], month_of(last)), days)
+    work = partial(_Analysis(node, request.app[COUNTING_JOB]).run, question, require_vault(request))
+    causes = await request.app[_ANALYSES].wait_for(question, work)
     return LevelCausesAnswer(is_counting=causes is None, causes=causes)
 
 
-def _read_day(request: web.Request, name: str, default: int) -> int:
-    if name not in request.query:
-        return default
-    day = request.query[name]
-    with suppress(ValueError):
-        if re.fullmatch(_DAY_PATTERN, day):
-            return day_of(date.fromisoformat(day))
-    raise FieldError("invalid day", where=name, expected="YYYY-MM-DD", actual=day)
-
-
-_DAY: Final = text(Meta(extra_json_schema={"format": "date"}, examples=["2026-11-21"]))
 ROUTES: Final = (
     Route(
         "GET",
@@ -265,8 +214,8 @@ ROUTES: Final = (
         "Find where your own bad calls are",
         parameters=[
             Parameter("level", str, "The level's name.", is_required=True, example="good-calls"),
-            Parameter("from", _DAY, "The first day (UTC). By default, the first of the last day's month."),
-            Parameter("to", _DAY, "The last day (UTC), which is included. By default, today."),
+            Parameter("from", DAY, "The first day (UTC). By default, the first of the last day's month."),
+            Parameter("to", DAY, "The last day (UTC), which is included. By default, today."),
         ],
         roles=["private"],
         errors=[404, 503],

@@ -31,12 +31,10 @@ from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB, CountingJob, MonthBlocks, find_month_blocks
 from ledgerd.node.api.levels.energy import read_member_energy
 from ledgerd.node.api.levels.metrics import LevelMetrics
+from ledgerd.node.api.long_requests import WAIT_S
 from ledgerd.node.api.month_levels import stored_final
 from ledgerd.remote.level_terms import CARBON_FIELD
 from ledgerd.remote.service_level import explain_level, tested_paths
-
-WAIT_S: Final = 2.0
-"""How long a request waits for the counts, before it answers with those so far."""
 
 
 def set_up(app: web.Application) -> None:

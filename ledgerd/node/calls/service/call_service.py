@@ -75,6 +75,7 @@ class CallService:
         messenger.on_message = self.verification.on_message
         messenger.on_registration = users.receive
         messenger.on_questions = self.verification.responder.receive
+        messenger.on_published = lambda member, raw: node.notify(NodeActions.pass_notice, member, raw)
         messenger.on_node_lost = self.verification.announcements.extend_expiry
         messenger.on_node_restarted = self._on_node_restarted
         self.objects = LocalObjects(self, view, users, users.subscriptions)
@@ -104,6 +105,10 @@ class CallService:
         """Process an encoded message (frame) about calls that a peer has sent to the node."""
         if self.messenger.receive(peer_id, decode_message(frame)):  # type: ignore[arg-type]
             self._node.notify(NodeActions.pause, peer_id)
+
+    def publish_notice(self, raw: bytes, until_ms: int, name: bytes) -> bool:
+        """Publish a notice of the node's member; see ``CallMessenger.publish_notice``."""
+        return self.messenger.publish_notice(raw, until_ms=until_ms, name=name)
 
     def stop_forgery_reports(self) -> None:
         """Stop telling other carriers that calls are forged, because the node is about to shut down.

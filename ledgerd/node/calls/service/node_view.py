@@ -5,6 +5,7 @@ Source: docs/develop/architecture.md, "Calls in a process of their own".
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from ledger.crypto import PrivateKey
@@ -40,12 +41,14 @@ class NodeActions:
         figures: the call service's counters, about a second old.
         silent_updates: number of updates sent to the call service since it last sent its counters; many show that it
             does not answer.
+        on_notice: called for each new notice, with the member that has published it.
     """
 
     def __init__(self, driver: Driver) -> None:
         self.alarms = AlarmHistory()
         self.figures = CallFigures()
         self.silent_updates = 0
+        self.on_notice: Callable[[str, bytes], None] = lambda _member_id, _raw: None
         self._driver = driver
         self._paused: set[PeerId] = set()
 
@@ -72,6 +75,10 @@ class NodeActions:
     def raise_alarm(self, alarm: Alarm) -> None:
         """Add an alarm to the list that the API shows."""
         self.alarms.add(alarm)
+
+    def pass_notice(self, member_id: str, raw: bytes) -> None:
+        """Take a new notice."""
+        self.on_notice(member_id, raw)
 
     def set_figures(self, figures: CallFigures) -> None:
         """Store the counters that the call service sends every second."""

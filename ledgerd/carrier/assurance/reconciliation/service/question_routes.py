@@ -15,6 +15,7 @@ from aiohttp import web
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.sentences import split_first_sentence
@@ -32,7 +33,7 @@ from ledgerd.carrier.mediation.routed_calls.table import HOLD_MS
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
-from ledgerd.carrier.service.json_requests import read_json, read_query
+from ledgerd.carrier.service.json_requests import read_query
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]

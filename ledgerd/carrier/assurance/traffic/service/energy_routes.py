@@ -19,6 +19,7 @@ from ledger.errors import FieldError
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.month_blocks import month_span_ms
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.base.tables.rendering import render_csv, render_workbook
@@ -31,7 +32,7 @@ from ledgerd.carrier.backoffice.payments.journal_routes import WORKBOOK, downloa
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.site_energy import set_country
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json, read_query
+from ledgerd.carrier.service.json_requests import as_invalid_input, read_query
 from ledgerd.intake.cdr.energy_defaults import SITE_BASIS, describe_assumptions, site_zones
 from ledgerd.intake.cdr.energy_profile import EnergyProfile
 from ledgerd.intake.config.energy_options import parse_energy_profile

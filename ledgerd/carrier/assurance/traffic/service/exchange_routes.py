@@ -13,6 +13,7 @@ from aiohttp import web
 
 from ledger.errors import FieldError
 from ledger.texts import Setting
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.carrier.assurance.traffic.exchange_rate_files import (
@@ -25,7 +26,7 @@ from ledgerd.carrier.assurance.traffic.exchange_rates import ExchangeRate, Excha
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.account_api.page_requests import Upload
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 
 IMPORTED_DAYS: Final = 3 * 366
 """How far back a file's rates are taken. The ECB's history begins in 1999."""

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from ledger.errors import FieldError
 from ledger.texts import Setting
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.base.runtime.spelling import suggest_name
@@ -53,7 +54,7 @@ from ledgerd.carrier.assurance.traffic.service.traffic_upkeep import TRAFFIC, Tr
 from ledgerd.carrier.assurance.traffic.sums import DIMENSIONS
 from ledgerd.carrier.backoffice.payments.journal_routes import WORKBOOK, check_range, download
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import read_json, read_query
+from ledgerd.carrier.service.json_requests import read_query
 from ledgerd.carrier.service.partner_rates import rates_of
 from ledgerd.rating.periods import EPOCH
 

@@ -17,6 +17,7 @@ from ledger.errors import ConfigError, PeerError
 from ledger.texts import Command, Setting, Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound, ServiceDown
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
@@ -28,7 +29,7 @@ from ledgerd.carrier.installation.invitations.inviter import Invitation, Inviter
 from ledgerd.carrier.installation.invitations.messages import Offer
 from ledgerd.carrier.installation.invitations.storage import private_chain_with
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 VALID_MS: Final = 2 * DAY_MS

@@ -17,6 +17,7 @@ from aiohttp import web
 from ledger.errors import ConfigError, FieldError
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.json_responses import json_response
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.schemas.types import Count
 from ledgerd.carrier.backoffice.partners.own_partners import PartnerSaved, add_partner
@@ -38,7 +39,7 @@ from ledgerd.carrier.service.account_api.page_requests import UPLOAD_BYTES_MAX, 
 from ledgerd.carrier.service.account_api.page_signing import uploaded_file
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.handover import cancel_handover, hand_over
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.rating.decks.deck_choices import DeckChoices, RateBy
 from ledgerd.rating.schedule.rates import Mode
 

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError, StoreError
 from ledger.texts import Setting
 from ledgerd.base.http.errors import NotFound
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.fonts import warn_of_missing_font
@@ -46,7 +47,7 @@ from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.mediation.trunks.trunks_file import delete_trunks, read_declared_trunks, write_trunks
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option
 from ledgerd.rating.periods import Calendar, Cycle, format_day
 

@@ -80,7 +80,13 @@ def _rate_sides(
     backward = by_caller.average
     forward = by_callee.average
     codec = _codec_of(call)
-    sent = _count_sent(call, (codec and codec.packet_us) or PACKET_US_DEFAULT, ringing_ms)
+    sent = count_sent(
+        talk_ms=call.end_ms - call.answer_ms,
+        ringing_ms=call.answer_ms - call.setup_ms - (ringing_ms or 0),
+        is_ringing_known=ringing_ms is not None,
+        packets=max(call.caller_packets or 0, call.callee_packets or 0),
+        packet_us=(codec and codec.packet_us) or PACKET_US_DEFAULT,
+    )
     to_callee = _locate_loss(forward.loss_ppm, call.caller_packets, sent)
     to_caller = _locate_loss(backward.loss_ppm, call.callee_packets, sent)
     if to_callee is None or to_caller is None or not (forward.mos_milli and backward.mos_milli):
@@ -126,7 +132,7 @@ def _codec_of(call: SourceCall) -> Codec | None:
     return next((row for row in rows if row.payload_octets == payload_octets), rows[0] if rows else None)
 
 
-class _Sent(NamedTuple):
+class SentPackets(NamedTuple):
     """How many packets an end has sent, unless it paused."""
 
     talking: int
@@ -135,16 +141,31 @@ class _Sent(NamedTuple):
     is_ringing_known: bool
 
 
-def _count_sent(call: SourceCall, packet_us: int, ringing_ms: int | None) -> _Sent:
-    talking = 1000 * (call.end_ms - call.answer_ms) // packet_us
-    fuller = max(call.caller_packets or 0, call.callee_packets or 0)
-    if 0 < talking - fuller <= LATE_START_US // packet_us:
-        talking = fuller
-    ringing = 1000 * max(call.answer_ms - call.setup_ms - (ringing_ms or 0), 0) // packet_us
-    return _Sent(talking, ringing, ringing_ms is not None)
+def count_sent(*, talk_ms: int, ringing_ms: int, is_ringing_known: bool, packets: int, packet_us: int) -> SentPackets:
+    """Return how many packets each end of a call has sent. packets: the higher of the relay's two counters."""
+    talking = 1000 * talk_ms // packet_us
+    if 0 < talking - packets <= LATE_START_US // packet_us:
+        talking = packets
+    return SentPackets(talking, 1000 * max(ringing_ms, 0) // packet_us, is_ringing_known)
 
 
-def _locate_loss(loss_ppm: int | None, arrived: int | None, sent: _Sent) -> _Loss | None:
+def is_lost_before_relay(loss_ppm: int, arrived: int, sent: SentPackets) -> bool | None:
+    """Return whether all of a direction's loss was before the relay, or all after it; None if neither is certain."""
+    loss = _locate_loss(loss_ppm, arrived, sent)
+    if loss is None or bool(loss.before_relay) == bool(loss.after_relay):
+        return None
+    if loss.before_relay:
+        return True
+    # A counter also looks complete if early media has made up for the loss. Unless it fits the talk time to a few
+    # packets, that may be early media of any length.
+    with_ringing = sent.talking + sent.ringing_max
+    is_exact = min(abs(arrived - sent.talking), abs(arrived - with_ringing)) <= EDGE_PACKETS
+    may_hide_loss = 3 * loss_ppm * with_ringing <= 4 * PPM * (with_ringing - arrived)
+    is_ambiguous = _lacks_all(with_ringing - arrived, with_ringing, loss_ppm) if is_exact else may_hide_loss
+    return None if is_ambiguous else False
+
+
+def _locate_loss(loss_ppm: int | None, arrived: int | None, sent: SentPackets) -> _Loss | None:
     """Return where a direction lost its packets; None if the counter fits no explanation, or more than one.
 
     arrived: the packets that the relay received from the direction's sender.

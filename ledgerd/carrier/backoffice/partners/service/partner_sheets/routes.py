@@ -10,6 +10,7 @@ from aiohttp import web
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting, Text
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.carrier.backoffice.partners.service.partner_sheets.plan import SheetPlan, apply_plan, plan_sheet
 from ledgerd.carrier.backoffice.partners.service.partner_sheets.sheet_file import read_sheet
@@ -17,7 +18,7 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.account_api.page_requests import UPLOAD_BYTES_MAX, Upload
 from ledgerd.carrier.service.account_api.page_signing import uploaded_file
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 
 _EXAMPLE_FILE: Final = {"name": "partners.csv", "data": "UGFydG5lcixDdXJyZW5jeQpkZWx0YSxFVVIK"}
 

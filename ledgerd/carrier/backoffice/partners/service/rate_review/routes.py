@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
+from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.backoffice.partners.own_partners import draft_first_rates
@@ -28,7 +29,7 @@ from ledgerd.carrier.service.account_api.api.endpoints import READING_ROLE
 from ledgerd.carrier.service.account_api.page_requests import UPLOAD_BYTES_MAX, Upload
 from ledgerd.carrier.service.account_api.page_signing import uploaded_file
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.carrier.service.json_requests import as_invalid_input, read_json
+from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING, Mode, Tariff
 

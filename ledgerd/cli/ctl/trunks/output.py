@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from msgspec.structs import replace
 
 from ledgerd.carrier.mediation.trunks.trunk_views import PricedNumber, TrunkPreview, TrunkProposals
+from ledgerd.carrier.mediation.trunks.trunks_file import format_trunk
 from ledgerd.cli.common.output import escape_unprintable, print_line, print_rows
+from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
+
+SHOWN = 30
 
 
 def print_declared(trunks: Mapping[str, TrunkDeclaration]) -> None:
@@ -20,12 +25,33 @@ def print_declared(trunks: Mapping[str, TrunkDeclaration]) -> None:
             "partner": trunk.partner + " (billed elsewhere)" * trunk.billed_elsewhere,
             "direction": trunk.direction or "both",
             "product": trunk.product or "-",
-            "conditions": ", ".join(f"{option.replace('-', ' ')} {value}" for option, value in _conditions(trunk)),
+            "conditions": describe_conditions(trunk),
             "number format": trunk.number_format or "inferred",
         }
         for name, trunk in trunks.items()
     ]
     print_rows(rows, empty="no trunks are declared")
+
+
+def describe_conditions(trunk: TrunkDeclaration) -> str:
+    """Return a trunk's conditions in one line."""
+    return ", ".join(f"{option.replace('-', ' ')} {value}" for option, value in _conditions(trunk))
+
+
+def print_seen(trunks: Sequence[Mapping[str, Any]]) -> None:
+    """Print the busiest addresses and fields of recent calls, given each ``SeenTrunk`` as JSON."""
+    rows = [
+        {
+            "seen in calls": format_trunk(Trunk(trunk["field"], trunk["value"], trunk["direction"])),
+            "direction": trunk["direction"] or "unknown",
+            "calls": trunk["calls"],
+            "partner": trunk["partner"] or "-",
+        }
+        for trunk in trunks[:SHOWN]
+    ]
+    print_rows(rows, empty="no calls with an address or trunk have arrived yet")
+    if len(trunks) > SHOWN:
+        print_line(f"and {len(trunks) - SHOWN} more; use --json to see all")
 
 
 def print_preview(preview: TrunkPreview) -> None:

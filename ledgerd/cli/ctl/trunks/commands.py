@@ -32,9 +32,11 @@ from ledgerd.carrier.mediation.trunks.trunks_file import (
 )
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
-from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.options import Json, TokenFile, refuse_unused_options, warn_unused_options
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
-from ledgerd.cli.ctl.trunk_output import print_declared, print_preview, print_proposals
+from ledgerd.cli.ctl.trunks.on_node import assign_on_node, declare_on_node, find_node, list_node_trunks, remove_on_node
+from ledgerd.cli.ctl.trunks.output import print_declared, print_preview, print_proposals, print_seen
+from ledgerd.intake.cdr.pair_linker import PairTrunk
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.intake.cdr.trunks.transfers import Transfer
@@ -42,7 +44,9 @@ from ledgerd.remote import Client
 
 trunks_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Show and assign the trunks of your partners.")
 
-SHOWN = 30
+NodeUrl = Annotated[
+    str, typer.Option("--url", "--node", help="Address of a standalone node's API. [default: that of your node]")
+]
 Partner = Annotated[
     str, typer.Argument(help="Partner name. Use your own name for trunks that do not belong to a partner.")
 ]
@@ -51,17 +55,24 @@ BilledElsewhere = Annotated[
 ]
 _FORMAT_HELP = "international, 00, 011, or national:COUNTRY, e.g. national:DE. [default: inferred from the traffic]"
 _TIME_HELP = "a date or a time, by default in UTC, e.g. 2027-01-15T00:00+01:00"
+_CHANGES_CALL_IDS_HELP = (
+    "On a node: a gateway changes Call-IDs, so pair calls by their times and one byte of a hash of the called number. "
+    "The partner can test a guessed number against that byte for ever."
+)
 _OR_KEEP = "If the change is only for new calls, run: ledgerctl trunks keep"
 _ADDRESS_OR_PATTERN = re.compile(r"[.:=]")
 _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
 
 
 @trunks_app.command("list")
-def list_trunks(home: Home = None, as_json: Json = False) -> None:
-    """List your trunks, and those that the running service has seen in recent calls.
+def list_trunks(home: Home = None, url: NodeUrl = "", token_file: TokenFile = "", as_json: Json = False) -> None:
+    """List your trunks, and those that the running node or service has seen in recent calls.
 
     Example: ledgerctl trunks list
     """
+    if (node := find_node(home, url, token_file)) is not None:
+        list_node_trunks(node, as_json=as_json)
+        return
     carrier = Carrier.open(home)
     found = Client(carrier.api_url, carrier.read_admin_token()).get("/v1/trunks")
     if as_json:
@@ -78,18 +89,7 @@ def list_trunks(home: Home = None, as_json: Json = False) -> None:
     if assigned or not declared:
         print_rows(assigned, empty="no trunks are assigned")
         print_line("")
-    seen = [
-        {
-            "seen in calls": format_trunk(Trunk(trunk["field"], trunk["value"], trunk["direction"])),
-            "direction": trunk["direction"] or "unknown",
-            "calls": trunk["calls"],
-            "partner": trunk["partner"] or "-",
-        }
-        for trunk in found["seen"]
-    ]
-    print_rows(seen[:SHOWN], empty="no calls with an address or trunk have arrived yet")
-    if len(seen) > SHOWN:
-        print_line(f"and {len(seen) - SHOWN} more; use --json to see all")
+    print_seen(found["seen"])
 
 
 @trunks_app.command()
@@ -135,9 +135,12 @@ def add(
     preview: Annotated[
         bool, typer.Option("--preview", help="Only show what the trunk would do with recent calls.")
     ] = False,
+    changes_call_ids: Annotated[bool, typer.Option("--changes-call-ids", help=_CHANGES_CALL_IDS_HELP)] = False,
     home: Home = None,
+    url: NodeUrl = "",
+    token_file: TokenFile = "",
 ) -> None:
-    """Assign trunks to a partner. Calls that are held for them are delivered too.
+    """Assign trunks to a partner. A node then marks their calls for ledgerctl pairs; a carrier bills them.
 
     Specify addresses or field patterns, each of which is a trunk, or one name with conditions that must all hold.
 
@@ -146,14 +149,18 @@ def add(
     Example: ledgerctl trunks add beta beta-in --direction incoming --address 203.0.113.7 --tech-prefix 9901
     """
     has_options = any((direction != "both", product, address, port, tech_prefix, field, number_format, since, until))
+    node = find_node(home, url, token_file)
+    if node is None:
+        refuse_unused_options("a carrier's links always have a number's hash", {"--changes-call-ids": changes_call_ids})
     if not (has_options or billed_elsewhere or replace or preview) and _ADDRESS_OR_PATTERN.search(trunks[0]):
-        _assign(partner, trunks, home)
+        if node is None:
+            _assign(partner, trunks, home)
+        else:
+            assign_on_node(node, partner, trunks, changes_call_ids=changes_call_ids)
         return
     if len(trunks) > 1:
         raise typer.BadParameter("specify one name with options, or addresses and patterns without options")
-    carrier = Carrier.open(home)
     name = trunks[0]
-    former = read_declared_trunks(carrier).get(name)
     trunk = TrunkDeclaration(
         partner=partner,
         direction="" if direction == "both" else direction,
@@ -165,9 +172,16 @@ def add(
         number_format=number_format,
         since=since,
         until=until,
-        was_assigned=former is not None and former.was_assigned,
         billed_elsewhere=billed_elsewhere,
     )
+    if node is not None:
+        warn_unused_options("a node bills no calls", {"--product": product, "--billed-elsewhere": billed_elsewhere})
+        own = PairTrunk(**msgspec.structs.asdict(trunk), changes_call_ids=changes_call_ids)
+        declare_on_node(node, name, own, may_replace=replace, is_preview=preview)
+        return
+    carrier = Carrier.open(home)
+    former = read_declared_trunks(carrier).get(name)
+    trunk = msgspec.structs.replace(trunk, was_assigned=former is not None and former.was_assigned)
     if preview:
         _preview(carrier, name, trunk)
     else:
@@ -291,11 +305,16 @@ def remove(
         typer.Argument(help="A trunk's name, or an assigned address or pattern. [default: all]"),
     ] = None,
     home: Home = None,
+    url: NodeUrl = "",
+    token_file: TokenFile = "",
 ) -> None:
     """Remove trunks from a partner. Calls that were already delivered stay on its chain.
 
     Example: ledgerctl trunks remove beta 203.0.113.0/24
     """
+    if (node := find_node(home, url, token_file)) is not None:
+        remove_on_node(node, partner, trunks or [])
+        return
     carrier = Carrier.open(home)
     assigned = read_trunks(carrier)
     declared = [name for name, trunk in read_declared_trunks(carrier).items() if trunk.partner == partner]

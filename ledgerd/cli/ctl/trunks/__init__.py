@@ -1,0 +1,1 @@
+"""``ledgerctl trunks`` and ``ledgerctl pairs``: which calls are with which partner, and how their records compare."""
