@@ -44,6 +44,7 @@ PARTS = {
     },
     "levels": {"levels": 600},
     "level_why": {"level_why": 1_800},
+    "pairs": {"pairs": 2_400},
     "idle": {"idle": 240},
     "carrier": {"carrier": 1_200},
     "wholesale": {"wholesale": 1_800},

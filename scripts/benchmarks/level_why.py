@@ -37,7 +37,7 @@ def run() -> list[Figure]:
     figures = []
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         data = Path(directory) / "data"
-        with _without_c_modules(Path(directory)), serving(data, "--records-table", "off") as (process, url):
+        with without_c_modules(Path(directory)), serving(data, "--records-table", "off") as (process, url):
             client = Client(url.rstrip("/"), (data / "dev" / "token").read_text().strip(), timeout_s=TIMEOUT_S)
             propose(client.url, data / "dev", PROPOSALS[0])
             while not client.get("/v1/governance")["levels"]:
@@ -51,7 +51,8 @@ def run() -> list[Figure]:
 
 
 @contextmanager
-def _without_c_modules(directory: Path) -> Iterator[None]:
+def without_c_modules(directory: Path) -> Iterator[None]:
+    """Keep the programs that start in this context from importing the C modules."""
     blocked = [*C_MODULES, "ledger._native"]
     (directory / "sitecustomize.py").write_text(f"import sys\nsys.modules.update(dict.fromkeys({blocked}))\n", "ascii")
     path = os.pathsep.join([str(directory), *filter(None, [os.environ.get("PYTHONPATH")])])
@@ -93,7 +94,8 @@ def _post(client: Client, numbers: range) -> None:
     client.wait_for(results[-1], timeout_s=TIMEOUT_S)
 
 
-def _missed_slots(client: Client) -> float:
+def missed_slots(client: Client) -> float:
+    """Return how many of its slots a node has missed."""
     lines = client.get_bytes("/metrics").decode().splitlines()
     (missed,) = (float(line.split()[-1]) for line in lines if line.startswith("ledgerd_slots_missed_total"))
     return missed
@@ -101,7 +103,7 @@ def _missed_slots(client: Client) -> float:
 
 def _measure(client: Client, pid: int, *, name: str, calls: int, target_s: float) -> list[Figure]:
     yesterday = time.strftime("%Y-%m-%d", time.gmtime(time.time() - 86_400))
-    missed = _missed_slots(client)
+    missed = missed_slots(client)
     before_bytes = most_bytes = own_bytes(pid)
     before_cpu_s = cpu_s(pid)
     chance = Random(calls)  # noqa: S311 - made-up traffic, no secret
@@ -120,7 +122,7 @@ def _measure(client: Client, pid: int, *, name: str, calls: int, target_s: float
         raise RuntimeError(f"expected {FAULTY_GATEWAY} among {calls} calls, found {worst} among {causes['covered']}")
     note = f"{calls:,} calls, {causes['analysed']:,} decrypted, {cpu_s(pid) - before_cpu_s:.1f} s of CPU"
     added_mb = (most_bytes - before_bytes) / 1e6
-    missed = _missed_slots(client) - missed
+    missed = missed_slots(client) - missed
     return [
         Figure(f"level_why_{name}_s", "level why", took_s, "s", target=target_s, at_most=True, note=note),
         Figure(

@@ -64,7 +64,7 @@ def write_report(node: LocalNode, month: str, directory: Path, screen: Screen) -
     screen.title(f"{node.name} writes its signed report for {month}")
     access = ["--url", node.place.url, "--token-file", str(node.place.home / "token")]
     key = ["--submit-key", str(node.place.home / "submit.pem")]
-    done = _run("ledgerd.cli.ledgerctl", "report", month, *access, *key, "--out", str(directory))
+    done = run_module("ledgerd.cli.ledgerctl", "report", month, *access, *key, "--out", str(directory))
     held(f"{node.name} writes its report {done.stderr}".strip(), done.returncode == 0)
     screen.say(", ".join(sorted(path.name for path in directory.glob(f"{node.name}-{month}.*"))))
     return directory / f"{node.name}-{month}.json"
@@ -74,7 +74,7 @@ def check_report(report: Path, node: LocalNode, genesis_file: Path, screen: Scre
     """Verify a report offline, and recount it from the data of another member's stopped node."""
     screen.title(f"Verifying that report with the genesis file, and recounting it from the data of {node.name}")
     for name, chain in (("offline", []), ("recount", [str(node.place.data)])):
-        done = _run("ledgerd.cli.verify.verify", "report", str(report), *chain, "--genesis", str(genesis_file))
+        done = run_module("ledgerd.cli.verify.verify", "report", str(report), *chain, "--genesis", str(genesis_file))
         held(f"the report is valid {done.stderr}".strip(), done.returncode == 0)
         screen.say(f"{name} {done.stdout.splitlines()[-1].partition('; not checked')[0]}")
 
@@ -82,12 +82,15 @@ def check_report(report: Path, node: LocalNode, genesis_file: Path, screen: Scre
 def _sign(node: LocalNode, *arguments: str) -> Any:
     home = node.place.home
     access = ["--node", node.place.url, "--token-file", str(home / "token")]
-    done = _run("ledgerd.cli.ledgerctl", *arguments, *access, "--governance-key", str(home / "govern.pem"), "--json")
+    done = run_module(
+        "ledgerd.cli.ledgerctl", *arguments, *access, "--governance-key", str(home / "govern.pem"), "--json"
+    )
     held(f"{node.name} signs {done.stderr}".strip(), done.returncode == 0)
     return json.loads(done.stdout)
 
 
-def _run(module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+def run_module(module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run one of the project's programs, and return its status and output."""
     return subprocess.run(
         [sys.executable, "-m", module, *arguments],
         stdin=subprocess.DEVNULL,

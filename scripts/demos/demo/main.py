@@ -1,4 +1,4 @@
-"""Run four nodes with realistic traffic, then demonstrate a crash, a vote on a rule, an audit, a receipt and a forgery.
+"""Run four nodes with realistic traffic, then demonstrate a crash, pairs, a vote, an audit, a receipt and a forgery.
 
 Each step prints its result, and the run fails if a check does not pass.
 """
@@ -28,6 +28,7 @@ from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # n
 
 from demos.demo.commitment import adopt_level, breach_level, check_report, write_report  # noqa: E402
 from demos.demo.forgery import forge_receipt, forge_record  # noqa: E402
+from demos.demo.pairs import compare_calls  # noqa: E402
 from demos.demo.phone import Phones  # noqa: E402
 from demos.demo.settle import CALLS, CALLS_MAX, CALLS_MIN, Settlement  # noqa: E402
 from demos.demo.totals import sum_totals, summarize_totals  # noqa: E402
@@ -116,6 +117,7 @@ class Demo:
         self.refuse()
         if self.options.sip:
             self.call()
+        compare_calls(self.nodes[0], self.nodes[1], self.screen)
         adopt_level(self.nodes, self.screen)
         month = breach_level(self.nodes[1], self.nodes[-1], self.screen)
         report = write_report(self.nodes[1], month, self.folder, self.screen)
