@@ -207,7 +207,7 @@ def test_four_healthy_nodes_produce_only_ok_findings() -> None:
     assert {each.check for each in findings} == set(CHECKS) - {
         "jobs",
         "levels",
-            "pairs",
+        "pairs",
         "standby",
         "worker",
         "mail",
