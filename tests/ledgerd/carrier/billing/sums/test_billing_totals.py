@@ -8,6 +8,7 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
+import typer
 
 from ledger.cdr import Leg
 from ledger.errors import ConfigError
@@ -125,7 +126,10 @@ def test_a_periods_account_shows_the_balance_and_the_excluded_calls(tmp_path: Pa
     ours.tables.copy_to(tmp_path / FILE_NAME)
 
     def shown(as_json):
-        traffic("bravo", "2026-12", tmp_path, as_json)
+        # Without the service, the comparison is behind.
+        with pytest.raises(typer.Exit) as ended:
+            traffic("bravo", "2026-12", tmp_path, as_json)
+        assert ended.value.exit_code == 2
         return capsys.readouterr().out
 
     output = shown(as_json=False)
@@ -138,7 +142,8 @@ def test_a_periods_account_shows_the_balance_and_the_excluded_calls(tmp_path: Pa
     # A service that runs has the tables for itself, and is asked.
     (tmp_path / FILE_NAME).unlink()
     with serve_socket(tmp_path, ours.tables, pages_of(ours, tmp_path)):
-        assert json.loads(shown(as_json=True)) == told
+        traffic("bravo", "2026-12", tmp_path, True)
+        assert json.loads(capsys.readouterr().out) == told
     assert told["balances"]["ours"][0]["owed_to_us"] == f"-{balance.they_charge}"
     assert sum(Decimal(line["ours"]["amount"]) for line in told["lines"]).quantize(Decimal("0.01")) == Decimal(
         balance.they_charge
