@@ -1,4 +1,4 @@
-"""Cleans the cells of codes before they are split into prefixes: removes service codes, and resolves spaces.
+"""Cleans the cells of codes before they are split into prefixes, and refuses those that ``code_grammar`` cannot read.
 
 ``336 07`` is one code, and ``4420 4421`` is a list of two. The digits decide, then the destination's name, and then the
 other cells of the column. If none does, the deck is refused.
@@ -6,6 +6,7 @@ other cells of the column. If none does, the deck is refused.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,12 +14,14 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from ledger.errors import InputError
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.amounts import thousands_pattern
 from ledgerd.base.tables.sql import quote_sql
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.calling_codes import calling_code_of
+from ledgerd.rating.decks.code_grammar import MARK, is_abbreviated, is_whole, spell_out, spell_out_dashes
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.prefix_ranges import RANGE_DIGITS_MAX
-from ledgerd.rating.decks.row_places import find_lines
+from ledgerd.rating.decks.row_places import describe_lines, find_lines
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -28,15 +31,61 @@ CodeKind = Literal["called", "area", "caller"]
 _Meaning = Literal["code", "list"]
 
 _SEPARATOR: Final = re.compile(r"\s*[,;/|]\s*")
-_RANGE_SIGN: Final = re.compile(r"\s*-\s*|\s+to\s+")
+_RANGE_SIGN: Final = re.compile(r"\s*-\s*")
 _CONJUNCTION: Final = re.compile(r"[&/,+]|\b(?:and|und|et|y)\b", re.IGNORECASE)
 _INTERNATIONAL: Final = re.compile(r"\(?(?:\+|00)")
 LISTED_ROWS_MAX: Final = 20
 _KEY: Final = r"[*#\x{ff0a}\x{ff03}]"
 _SERVICE_CODE: Final = rf"{_KEY}[^,;/|]*[0-9][^,;/|]*|[0-9] *#"
-"""A star after the last digit is a wildcard, as in ``44*``."""
-_HARMLESS_WORDS: Final = r"(?i)\([^0-9()]*\)|\s(?:to|and|or|und|et|y)\s|([0-9]) ?x+\b"
-"""Matches a remark in brackets, a word between two codes, and the wildcards in ``4420xxxx``."""
+_NOT_PLAIN: Final = r"[0-9].*[^0-9]|[^0-9+].*[0-9]"
+"""Finds the cells that have more than the digits of one code."""
+
+
+def spell_out_codes(db: DuckDBPyConnection, column: str, *, kind: CodeKind) -> None:
+    """Rewrite the cells in a column of ``price_list_text`` as plain lists of codes and ranges."""
+    query = f"SELECT DISTINCT {column} FROM price_list_text WHERE regexp_matches({column}, '{_NOT_PLAIN}', 's')"
+    cells = {cell: spell_out(cell) for (cell,) in db.execute(query).fetchall()}
+    if kind == "caller":
+        cells = {cell: spell_out_dashes(plain) for cell, plain in cells.items()}
+    _replace_cells(db, column, {cell: plain for cell, plain in cells.items() if plain != cell})
+
+
+def _replace_cells(db: DuckDBPyConnection, column: str, replacements: dict[str, str]) -> None:
+    if replacements:
+        # DuckDB reads one text much faster than a list.
+        db.execute(
+            f"""UPDATE price_list_text SET {column} = pair[2]
+                FROM (SELECT unnest(from_json(?, '[["VARCHAR"]]')) AS pair) WHERE {column} = pair[1]""",
+            [json.dumps(list(replacements.items()))],
+        )
+
+
+def note_marked_codes(db: DuckDBPyConnection, sheet: TableFile, column: str) -> None:
+    """Add the cells such as ``30(M)`` to the table ``marked_code``, before they lose their marks."""
+    db.execute(f"""CREATE TEMP TABLE IF NOT EXISTS marked_code (path VARCHAR, line BIGINT, cell VARCHAR);
+        INSERT INTO marked_code SELECT {quote_sql(str(sheet.path))}, rowid + {sheet.head_lines + 1}, trim({column})
+        FROM price_list_text WHERE regexp_matches({column}, '[0-9]{MARK}')""")
+
+
+def refuse_partial_codes(
+    db: DuckDBPyConnection, sheet: TableFile, column: str, *, kind: CodeKind, destination: str, is_priced: str
+) -> None:
+    """Raise InputError for the first cell of which only a part would be read.
+
+    destination: the SQL of the name of a row's destination. is_priced: the SQL condition for a row that is no note.
+    """
+    rows = db.execute(f"""SELECT {column}, coalesce({destination}, ''), min(rowid) FROM price_list_text
+        WHERE regexp_matches({column}, '{_NOT_PLAIN}', 's') AND {is_priced} GROUP BY ALL ORDER BY 3""").fetchall()
+    for cell, name, row in rows:
+        is_list = kind == "called" and _SEPARATOR.search(cell) and not re.fullmatch(thousands_pattern(","), cell)
+        if not is_whole(cell):
+            what, expected = "invalid prefix", "e.g. 4420, 4420;4421 or 4420-4429"
+        elif is_list and not _CONJUNCTION.search(name) and is_abbreviated(cell, country_codes_of(name)):
+            what, expected = "ambiguous prefix", "each prefix in full, with its country code"
+        else:
+            continue
+        where = describe_lines(db, sheet, row + sheet.head_lines + 1, column=sheet.names[int(column[1:])])
+        raise InputError(what, where=where, expected=expected, actual=cell)
 
 
 def resolve_spaces(db: DuckDBPyConnection, column: str, *, kind: CodeKind, destination: str, where: str) -> None:
@@ -45,7 +94,7 @@ def resolve_spaces(db: DuckDBPyConnection, column: str, *, kind: CodeKind, desti
     destination: the SQL of the name of a row's destination.
     """
     rows = db.execute(rf"""SELECT {column}, coalesce(min({destination}), '') FROM price_list_text
-        WHERE regexp_matches({column}, '[0-9)]\s+[0-9(]') AND regexp_full_match({column}, '([0-9+(),;/|\s-]|to)+')
+        WHERE regexp_matches({column}, '[0-9)]\s+[0-9(]') AND regexp_full_match({column}, '[0-9+(),;/|\s-]+')
         GROUP BY 1 ORDER BY min(rowid)""").fetchall()
     if not rows:
         return
@@ -58,7 +107,7 @@ def resolve_spaces(db: DuckDBPyConnection, column: str, *, kind: CodeKind, desti
     }
     certain = {meaning for meaning in meanings.values() if meaning}
     usual = certain.pop() if len(certain) == 1 else None
-    replacements = []
+    replacements = {}
     for cell, own in items.items():
         spaced = {item: meanings[item] or usual for item in own if item in meanings}
         if unclear := next((item for item, meaning in spaced.items() if meaning is None), ""):
@@ -68,13 +117,8 @@ def resolve_spaces(db: DuckDBPyConnection, column: str, *, kind: CodeKind, desti
         codes = ["".join(item.split()) if spaced.get(item) == "code" else ";".join(item.split()) for item in own]
         if kind == "called" and spaced.get(own[0]) == "code":
             _refuse_abbreviations(cell, codes[0], [item for item in own if item and item not in spaced], where)
-        replacements.append(f"{cell}={';'.join(codes)}")
-    # DuckDB reads one text much faster than a list.
-    db.execute(
-        f"""UPDATE price_list_text SET {column} = pair[2]
-            FROM (SELECT string_split(unnest(string_split(?, '#')), '=') AS pair) WHERE {column} = pair[1]""",
-        ["#".join(replacements)],
-    )
+        replacements[cell] = ";".join(codes)
+    _replace_cells(db, column, replacements)
 
 
 def are_countries(groups: Sequence[str]) -> bool:
@@ -135,21 +179,26 @@ def remove_service_codes(db: DuckDBPyConnection, sheet: TableFile, *, column: st
     code = f"replace({column}, {quote_sql(tech_prefix)}, '')" if tech_prefix and is_usual else column
 
     def is_service(text: str) -> str:
-        has_word = f"regexp_matches(regexp_replace({text}, '{_HARMLESS_WORDS}', '\\1', 'g'), '\\pL')"
-        return f"(regexp_matches({text}, '{_SERVICE_CODE}') OR {has_word})"
+        return f"regexp_matches({text}, '{_SERVICE_CODE}|\\pL')"
 
     is_affected = f"{may_be_affected} AND regexp_matches({rate}, '[0-9]') AND {is_service(code)}"
-    rows = db.execute(f"""SELECT rowid + {sheet.head_lines + 1}, trim({column}) FROM price_list_text
+    rows = db.execute(f"""SELECT rowid, trim({column}) FROM price_list_text
         WHERE {is_affected} ORDER BY rowid""").fetchall()
     if not rows:
         return []
     kept = f"list_filter(regexp_split_to_array({column}, '[,;/|]'), lambda item: NOT {is_service('item')})"
     # An empty cell would stand for the whole country, if that has a column of its own.
     db.execute(f"UPDATE price_list_text SET {column} = array_to_string({kept}, ';') || ';' WHERE {is_affected}")
-    listed = [f"{cell[:40]} ({_describe_line(db, sheet, line)})" for line, cell in rows[:LISTED_ROWS_MAX]]
-    more = f", and {len(rows) - len(listed):,} more" if len(rows) > len(listed) else ""
     what = f"left out the codes in {format_count(len(rows), 'row')} that are not prefixes of telephone numbers"
-    return [f"{Path(sheet.name).name}: {what}: {', '.join(listed)}{more}"]
+    return [f"{Path(sheet.name).name}: {what}: {list_rows(db, sheet, rows)}"]
+
+
+def list_rows(db: DuckDBPyConnection, sheet: TableFile, rows: Sequence[tuple[int, str]]) -> str:
+    """Return the first of some cells with their lines. rows: each with its ``rowid`` in ``price_list_text``."""
+    listed = [
+        f"{cell[:40]} ({_describe_line(db, sheet, row + sheet.head_lines + 1)})" for row, cell in rows[:LISTED_ROWS_MAX]
+    ]
+    return ", ".join(listed) + (f", and {len(rows) - len(listed):,} more" if len(rows) > len(listed) else "")
 
 
 def _describe_line(db: DuckDBPyConnection, sheet: TableFile, line: int) -> str:

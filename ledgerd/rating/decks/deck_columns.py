@@ -45,6 +45,7 @@ from ledger.texts import Setting, Text
 from ledgerd.base.tables.amounts import CURRENCY, CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import find_columns, guess_columns, split_column_name
 from ledgerd.rating.decks.calling_codes import calling_codes
+from ledgerd.rating.decks.code_grammar import MARK
 from ledgerd.rating.decks.column_names import DECK_COLUMNS, PLAIN_END_COLUMNS, is_follow_name
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.increments import parse_durations
@@ -65,9 +66,9 @@ _MONEY_OR_MISTAKE: Final = re.compile(rf"{_MONEY.pattern}|[0-9OoIl]+[.,][0-9OoIl
 """Also matches 0.O5 and #REF!, so that the cell is reported, and not the whole column ignored."""
 _DECIMAL: Final = re.compile(r"[.,](?:[0-9]{2}|[1-9])")
 """Finds the decimals of an amount. A lone ".0" does not count, because spreadsheets add it to whole numbers."""
-_PREFIXES: Final = re.compile(r"[+'(]?[0-9][0-9 ,;/|()+-]*(?:\.0)?|[0-9]+ to [0-9]+")
-"""Matches a prefix, a list or a range, such as "+4420", "33.0", "4420, 4421;33" or "4420-4421"."""
-_COUNTRY_CODE: Final = re.compile(r"\+?[0-9]{1,4}(\.0+)?")
+_PREFIXES: Final = re.compile(rf"[+'(]?[0-9][0-9 ,;/|()+-]*(?:\.0|{MARK})?|[0-9]+ to [0-9]+")
+"""Matches a prefix, a list or a range, such as "+4420", "33.0", "30(M)", "4420, 4421;33" or "4420-4421"."""
+_COUNTRY_CODE: Final = re.compile(rf"\+?[0-9]{{1,4}}(?:\.0+|{MARK})?")
 _DATE: Final = re.compile(r"[0-9]{1,4}([./-])(?:[0-9]{1,2}|[A-Za-z]{3})\1[0-9]{2,4}(?:[ T].*)?")
 _AREA_NAME: Final = re.compile(
     r"(?:(?:city|area) )*(?:city|area|ndc|breakouts?|sub|national destination) ?(?:codes?|prefix\w*)?(?: s)?|"

@@ -68,6 +68,15 @@ def sample_prefixes(db: DuckDBPyConnection) -> tuple[str, ...]:
     return tuple(dict.fromkeys(prefix for (prefix,) in db.execute(query).fetchall()))
 
 
+def _find_marked_code(db: DuckDBPyConnection, file: TableFile, lines: Sequence[int]) -> str:
+    """Return a cell such as ``30(M)`` if some lines differ in their marks; otherwise an empty text."""
+    if db.execute("FROM duckdb_tables() WHERE table_name = 'marked_code'").fetchone() is None:
+        return ""
+    query = f"SELECT line, cell FROM marked_code WHERE path = ? AND line IN {list(lines)} ORDER BY line"
+    cells: dict[int, str] = dict(db.execute(query, [str(file.path)]).fetchall())
+    return next(iter(cells.values())) if len({cells.get(line) for line in lines}) > 1 else ""
+
+
 def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[TableFile], table: str) -> list[str]:
     repeated = f"""(SELECT rowid AS id, * FROM {table}
         WHERE hash({_KEY}) IN (SELECT hash({_KEY}) FROM {table} GROUP BY 1 HAVING count(*) > 1))"""
@@ -85,6 +94,8 @@ def _remove_duplicates(db: DuckDBPyConnection, files: Sequence[TableFile], table
                 "Sheets with the same columns are read as one table. Delete the sheet that does not apply, "
                 "or add an effective date to the newer rate"
             )
+        if marked := _find_marked_code(db, files[part], lines):
+            hint = f"Only the mark in {marked} tells them apart. Replace that code with the prefixes that it stands for"
         raise InputError(
             f"prefix {prefix} has two rates with the same effective date",
             where=describe_lines(db, files[part], *lines),

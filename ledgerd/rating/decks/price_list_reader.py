@@ -49,7 +49,14 @@ from ledgerd.base.tables.amounts import CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.base.tables.sql import quote_sql
-from ledgerd.rating.decks.code_cells import CodeKind, remove_service_codes, resolve_spaces
+from ledgerd.rating.decks.code_cells import (
+    CodeKind,
+    note_marked_codes,
+    refuse_partial_codes,
+    remove_service_codes,
+    resolve_spaces,
+    spell_out_codes,
+)
 from ledgerd.rating.decks.column_names import (
     FOLLOW_FIELDS,
     NEW_WORDS,
@@ -80,6 +87,7 @@ from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.rating.decks.row_validity import DateOptions, RowValidity
 from ledgerd.rating.decks.stated_terms import StatedTerms
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
+from ledgerd.rating.decks.total_rows import remove_total_rows
 from ledgerd.rating.money import RATE_PLACES
 
 if TYPE_CHECKING:
@@ -167,7 +175,7 @@ class PriceListReader:
         conditions: All conditions that prices have, such as ``weekend``.
         region: The headings and cells that may name the callers' region, joined into one text.
         undated_next_rate: The name of a column of later rates that is not applied, because nothing dates it.
-        left_out: A note on the rows with service codes, if there are any. ``load_rows`` sets it.
+        left_out: Notes on the rows with totals or service codes. ``load_rows`` completes it.
         is_ppm_a_price: Whether the heading "ppm" means price per minute, and not pence per minute.
         has_surcharge: Whether prices for callers from other regions include a surcharge.
     """
@@ -193,13 +201,16 @@ class PriceListReader:
         self.stated = StatedTerms(sheet)
         self.validity = RowValidity(db, sheet, candidates, stated=self.stated, options=dates or DateOptions())
         self.undated_next_rate = ""
-        self.left_out: list[str] = []
         hours_in_heading = find_peak_hours(self.column_name("day"))
         self.peak_hours = hours_in_heading or terms.peak_hours or next(iter(self.stated.peak_hours), None)
         self._unit_letters: dict[int, str] = {}
         self.has_surcharge = False
         self._country = candidates.get("country", [None])[0]
-        self._resolve_spaces()
+        self._destination = f"c{candidates['destination'][0]}" if "destination" in candidates else "NULL::VARCHAR"
+        self.left_out = remove_total_rows(
+            db, sheet, column=f"c{candidates['prefix'][0]}", destination=self._destination
+        )
+        self._spell_out_codes()
         self._constants = self._find_constant_columns()
         self._given_unit = terms.unit
         self.increment = terms.increment
@@ -390,8 +401,13 @@ class PriceListReader:
         self._check_cells()
         prefix = f"c{self._candidates['prefix'][0]}"
         rates = f"concat({', '.join(map(self._column_sql, self.rate_fields()))})"
-        self.left_out = remove_service_codes(self._db, self.sheet, column=prefix, rate=rates)
+        self.left_out += remove_service_codes(self._db, self.sheet, column=prefix, rate=rates)
         self._constants.pop(self._candidates["prefix"][0], None)
+        is_priced = f"(regexp_matches({rates}, '[0-9]') OR trim({self._column_sql('status')}) <> '')"
+        kind = self._prefix_kind()
+        refuse_partial_codes(
+            self._db, self.sheet, prefix, kind=kind, destination=self._destination, is_priced=is_priced
+        )
         self._expand_ranges()
         for price in self._prices:
             target = "INSERT INTO deck_row" if has_deck_rows(self._db) else "CREATE TABLE deck_row AS"
@@ -430,10 +446,10 @@ class PriceListReader:
 
     def _expand_ranges(self) -> None:
         """Create the table ``prefix_range`` with the prefixes of each range. Raises InputError for an invalid one."""
-        query = f"SELECT count(*) FROM price_list_text WHERE regexp_matches({self._column_sql('prefix')}, '-|to')"
+        query = f"SELECT count(*) FROM price_list_text WHERE regexp_matches({self._column_sql('prefix')}, '-')"
         ranges = []
         if self._db.execute(query).fetchone() != (0,):
-            # A note below the table may have figures and the word "to".
+            # A note below the table may have figures and dashes.
             is_note = f"""regexp_matches({self._column_sql("prefix")}, '\\pL{{3}}')
                 AND coalesce({self._column_sql(self._prices[0].rate)}, '') = '' AS is_note"""
             query = f"""SELECT first, last, min(line) FROM ({self._codes_sql(is_note)})
@@ -500,19 +516,20 @@ class PriceListReader:
         place = self._candidates[field][0]
         return self._constants.get(place, f"c{place}")
 
-    def _resolve_spaces(self) -> None:
-        """Decide whether spaces group the digits of a code ("+44 7700") or separate codes ("+4420 +4421")."""
-        destination = f"c{self._candidates['destination'][0]}" if "destination" in self._candidates else "''"
-        kinds: dict[str, CodeKind] = {
-            "prefix": "called" if self._country is None else "area",
-            "origin_prefix": "caller",
-        }
+    def _prefix_kind(self) -> CodeKind:
+        return "called" if self._country is None else "area"
+
+    def _spell_out_codes(self) -> None:
+        """Rewrite the codes as plain lists. Spaces may group digits ("+44 7700") or separate codes ("+4420 +4421")."""
+        for field in self._candidates.keys() & {"prefix", "country"}:
+            note_marked_codes(self._db, self.sheet, f"c{self._candidates[field][0]}")
+        kinds: dict[str, CodeKind] = {"prefix": self._prefix_kind(), "origin_prefix": "caller"}
         for field, kind in kinds.items():
             if field in self._candidates:
+                column = f"c{self._candidates[field][0]}"
                 where = f"{self.sheet.name}, column {self.column_name(field)}"
-                resolve_spaces(
-                    self._db, f"c{self._candidates[field][0]}", kind=kind, destination=destination, where=where
-                )
+                spell_out_codes(self._db, column, kind=kind)
+                resolve_spaces(self._db, column, kind=kind, destination=self._destination, where=where)
 
     def _find_constant_columns(self) -> dict[int, str]:
         """Return the columns that have the same text in all rows, such as the currency, each with this text in SQL.
@@ -537,7 +554,7 @@ class PriceListReader:
             unsigned = f"ltrim({prefix}, '+')"
             is_joined = f"{country_code_sql(unsigned)} = split_part({unsigned}, '-', 1)"
             prefix = f"CASE WHEN {is_joined} THEN replace({prefix}, '-', '') ELSE {prefix} END"
-        parted = f"regexp_replace({prefix}, '\\s*-\\s*|\\s+to\\s+', '-', 'g')"
+        parted = f"regexp_replace({prefix}, '\\s*-\\s*', '-', 'g')"
         listed = f"list_filter(regexp_split_to_array({parted}, '[,;/|\\s]+'), lambda item: item <> '')"
         # A spreadsheet may have grouped the digits of a single prefix, as in "4,477".
         where = f"{self.sheet.name}, column {self.column_name('prefix')}"
@@ -611,6 +628,9 @@ class PriceListReader:
         is_mistyped = f"{has_lookalike} AND regexp_matches({prefix}, '[0-9]')"
         self._refuse_cells("prefix", is_mistyped, "invalid prefix", "e.g. 4420")
         is_rate_row = rf"regexp_matches({prefix}, '^\W*[0-9]')"
+        if self._country is not None:
+            is_list = f"regexp_matches(c{self._country}, '[0-9] *[,;/|&] *[+0-9]')"
+            self._refuse_cells("country", f"{is_list} AND {is_rate_row}", "invalid country code", "e.g. 44")
         if "included" in self._candidates:
             is_invalid = f"NOT regexp_full_match(trim({self._column_sql('included')}), '([0-9]{{1,6}}([.]0+)?)?')"
             self._refuse_cells("included", f"{is_invalid} AND {is_rate_row}", "invalid number of seconds", "e.g. 30")
