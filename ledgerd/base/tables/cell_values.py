@@ -139,6 +139,9 @@ def parse_number(text: str, *, comma: bool = False, thousands: str = "") -> str 
     """
     if _PLAIN.fullmatch(text):
         return text.removeprefix("+")
+    if any(character.isdigit() and not character.isdecimal() for character in text):
+        # A raised or circled digit marks a footnote, but would be normalised to a further digit.
+        return None
     number = _NUMERAL.fullmatch(_normalize_characters(clean_cell(text)).replace("\u2212", "-"))
     digits = _to_decimal_point(number[2].strip(), comma=comma, thousands=thousands) if number else None
     if number is None or digits is None:

@@ -83,7 +83,8 @@ class DurationFormat(NamedTuple):
         if self.unit in UNIT_MS:
             plain = f"replace({text}, '{self.thousands}', '')" if self.thousands else text
             step = 1000 if UNIT_MS[self.unit] > UNIT_MS["seconds"] else 1
-            value = f"try_cast(replace({plain}, ',', '.') AS DOUBLE) * {UNIT_MS[self.unit] / step}"
+            # The cast would ignore an underscore between digits.
+            value = f"try_cast(replace(replace({plain}, ',', '.'), '_', '?') AS DOUBLE) * {UNIT_MS[self.unit] / step}"
             return f"coalesce({spelled}, try_cast(round({value}) * {step} AS BIGINT))"
         if self.unit not in _CLOCK_FACTORS:
             return spelled

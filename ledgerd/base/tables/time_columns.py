@@ -59,7 +59,8 @@ _ZONE_HOURS: Final = {
     "EEST": 3, "MSK": 3, "SGT": 8, "HKT": 8, "JST": 9, "AEST": 10, "AEDT": 11, "NZST": 12, "NZDT": 13, "EDT": -4,
     "EST": -5, "CDT": -5, "MDT": -6, "MST": -7, "PDT": -7, "PST": -8,
 }  # fmt: skip
-"""Offsets of time zone abbreviations. Ambiguous ones, such as CST and IST, are read as local time."""
+"""Offsets of time zone abbreviations. Others are read as local time."""
+_AMBIGUOUS_ZONE_HOURS: Final = {"CST": (-6, -5, 8), "IST": (1, 2, 5.5), "AST": (-4, 3)}
 
 
 class Moment(NamedTuple):
@@ -247,8 +248,20 @@ def _parsed_sql(text: str, sample: Sequence[str], distinct: DistinctValues, orde
         parts = f"regexp_extract({text}, '{pattern}', ['head', 'minutes', 'seconds', 'fraction'])"
         rest = f"""('0' || {parts}.minutes)::BIGINT * {MINUTE_MS} + ('0' || {parts}.seconds)::BIGINT * 1000
             + rpad({parts}.fraction, 3, '0')::BIGINT"""
-    moments = {cell: read_time(cell, order) for cell in distinct(key)}
-    return f"{lookup_sql(key, {cell: time and time.utc_ms(zone) for cell, time in moments.items()})} + {rest}"
+    return f"{lookup_sql(key, {cell: _utc_ms(cell, order, zone) for cell in distinct(key)})} + {rest}"
+
+
+def _utc_ms(cell: str, order: str, zone: str) -> int | None:
+    """Return the time in a cell; None if it has none, or ends in an abbreviation that contradicts the chosen zone."""
+    moment = read_time(cell, order)
+    if moment is None:
+        return None
+    time_ms = moment.utc_ms(zone)
+    name = "" if moment.is_zoned or not zone else split_zone_name(normalize_date(clean_cell(cell)))[1]
+    if name in _AMBIGUOUS_ZONE_HOURS:
+        return time_ms if (moment.ms - time_ms) / HOUR_MS in _AMBIGUOUS_ZONE_HOURS[name] else None
+    # Any other abbreviation is a local name, which may be that of the chosen zone.
+    return None if name and zone == "UTC" else time_ms
 
 
 def _splits_correctly(pattern: str, zeros: str, cells: Sequence[str], order: str) -> bool:

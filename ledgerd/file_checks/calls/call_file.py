@@ -62,6 +62,8 @@ from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have
 from ledgerd.file_checks.calls.full_numbers import find_completed
 from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
 from ledgerd.file_checks.calls.platform_files import COLUMNS
+from ledgerd.file_checks.calls.ring_columns import RingColumn, find_ring_column
+from ledgerd.file_checks.calls.split_values import SplitValues
 from ledgerd.file_checks.calls.switch_files import open_source
 from ledgerd.file_checks.calls.switch_records import ZONE_COLUMN
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms
@@ -70,6 +72,7 @@ from ledgerd.file_checks.calls.unreadable_columns import (
     refuse_given_columns,
     refuse_named_columns,
     refuse_named_durations,
+    refuse_unused_clock,
     unreadable_column_error,
 )
 from ledgerd.intake.agent.inputs.file_summary import CallDoubt
@@ -119,8 +122,13 @@ class CallFile:
         callers_country: the calling code of most callers, or empty if it is unknown.
     """
 
-    def __init__(self, db: DuckDBPyConnection, name: str, files: Files, folder: Path, choices: Choices) -> None:
-        """Open the file and find its columns. Raises ConfigError if it has no calls or lacks a necessary column."""
+    def __init__(
+        self, db: DuckDBPyConnection, name: str, files: Files, folder: Path, choices: Choices, *, as_1_9: bool = False
+    ) -> None:
+        """Open the file and find its columns. Raises ConfigError if it has no calls or lacks a necessary column.
+
+        as_1_9: ignore split values and ringing times, to find the identities that release 1.9 gave the rows.
+        """
         self._db = db
         self.name = name
         self.choices = choices
@@ -138,6 +146,9 @@ class CallFile:
         named = self._find_named_columns()
         if not self.sample.size:
             raise InputError(NO_CALLS, where=self.sheet.name, expected="rows below the header")
+        self._may_guess = self.switch is None and self._platform is None and not as_1_9
+        if self._may_guess:
+            SplitValues(self.sample.columns, named, self.own.columns).rewrite(self.own.duration_unit)
         self.roles = ColumnRoles(self.sample.columns, named, self.own.columns, may_guess=self.switch is None)
         self.columns = self.roles.chosen
         self._check_columns([self.sample.columns[place] for place in named.get("called", ())])
@@ -149,6 +160,8 @@ class CallFile:
         self.date_orders = self._find_date_orders()
         self.use_date_order(next(iter(self.date_orders), ""))
         self.talk_sources = self._find_talk_sources()
+        if self._may_guess:
+            refuse_unused_clock(self.sheet.name, self.roles, self.talk_sources[0])
 
         # Until ``choose_numbering`` is called, numbers are read as written.
         self.numbering = Numbering(DialPlan())
@@ -177,6 +190,23 @@ class CallFile:
         if self.switch and (talk := sources[0]).column is not None:
             self.switch.check_durations(self.sheet.name, talk.column.name, spans, talk.durations_ms)
         return sources
+
+    @cached_property
+    def ring_column(self) -> RingColumn | None:
+        """The ringing times, if they matter. A supplier's durations are what it bills, whatever they include."""
+        is_open = self._may_guess and self.name == "ours" and not self.choices.ringing
+        return find_ring_column(self.roles, self.talk_sources[0]) if is_open else None
+
+    @property
+    def subtracted_ringing(self) -> TalkSource | None:
+        """The ringing times, if the durations include them."""
+        ring = self.ring_column
+        return ring.source if ring and ring.in_durations == "included" else None
+
+    @property
+    def differs_from_1_9(self) -> bool:
+        """Return whether release 1.9 may have read other times from the file."""
+        return bool(self.subtracted_ringing) or any(column.sql != column.written_sql for column in self.sample.columns)
 
     @property
     def is_from_platform(self) -> bool:
@@ -388,6 +418,9 @@ class CallFile:
             yield from self._unit_guesses()
         elif "end" not in self.own.columns:
             yield from self._answer_time_guesses()
+        if (ring := self.subtracted_ringing) and ring.column:
+            reading = f"{ring.column.name} in {self.file} is subtracted from the durations"
+            yield Guess("ringing", reading, evidence="they run from the start of the ringing to the end of the call")
         yield from self.numbering.guesses
 
     def _date_guesses(self) -> Iterator[Guess]:

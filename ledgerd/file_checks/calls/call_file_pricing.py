@@ -89,16 +89,19 @@ class PricedFiles(Closable):
         *,
         has_details: bool = False,
         countries: tuple[str, ...] = (),
+        as_1_9: bool = False,
     ) -> None:
         """Read and price the calls of each side. Raises ConfigError that names the file, column or line.
 
         has_details: also store each call's rate, billed seconds and whole caller number.
         countries: the calling codes of the countries that an invoice names.
+        as_1_9: see ``CallFile``.
         """
         import duckdb
 
         self.choices = choices.checked()
         self._has_details = has_details
+        self._as_1_9 = as_1_9
         self._invoiced_countries = countries
         self._guesses: list[Guess] = []
         self._has_period = False
@@ -139,7 +142,9 @@ class PricedFiles(Closable):
         opened = {}
         for name, paths in files.items():
             with columns_of_role(name):
-                opened[name] = CallFile(self.db, name, paths, self.new_temporary_folder(name), choices)
+                opened[name] = CallFile(
+                    self.db, name, paths, self.new_temporary_folder(name), choices, as_1_9=self._as_1_9
+                )
         extras = self._choose_columns(opened)
         self.price_list = PriceList("", (), ()) if price_list is None else self._load_deck(price_list, opened["ours"])
         expected = cache(self._expected_countries)

@@ -60,6 +60,8 @@ MISTYPED_NUMBER: Final = "with a letter in the called number"
 CUT_OFF: Final = "at which the file is cut off"
 INVALID_TIME: Final = "without a valid time"
 INVALID_DURATION: Final = "with an invalid duration"
+WITHOUT_DURATION: Final = "that is answered, but has no duration"
+INVALID_RINGING: Final = "with an invalid ringing time"
 ENDS_TOO_EARLY: Final = "that ends before it is answered"
 NOT_A_CALL: Final = "with neither a time nor a called number"
 """Such rows are totals, titles or repeated headers."""
@@ -130,14 +132,26 @@ def load_call_table(
     if timeless > TOTAL_ROWS_MAX and file.learn_other_time_formats():
         _read_rows(db, file, kept, has_callers=has_callers)
     _create_call_table(db, file, [column for column in ("caller_number", "lrn") if column in values])
+    if file.subtracted_ringing:
+        _subtract_ringing(db, name)
     _exclude_rows(db, file, has_selection="is_selected" in extras)
-    is_by_column = file.talk_sources[0].column is not None
+    is_by_column = file.talk_sources[0].column is not None and not file.subtracted_ringing
     query = f"SELECT median(talk_read) > 0 FROM {name}_text WHERE NOT says_answered"
     has_ringing = is_by_column and "status" in file.columns and db.execute(query).fetchone() == (True,)
     empty_answers = _find_empty_answers(db, name) if "answer" in file.columns else None
     for column in values:
         db.execute(f"ALTER TABLE {name}_text DROP COLUMN {column}")
     return CallTable(file, rows, groups, has_ringing, parts, empty_answers, kinds=kinds)
+
+
+def _subtract_ringing(db: DuckDBPyConnection, name: str) -> None:
+    """Move each answer by its ringing time. The start and the end stay, because they identify the row."""
+    is_answered = "(talk_ms > ring_read OR coalesce(says_answered, FALSE))"
+    ring = "least(ring_read, talk_ms)"
+    db.execute(f"""UPDATE {name} SET start_ms = least(start_ms, answer_ms),
+            answer_ms = CASE WHEN {is_answered} THEN answer_ms + {ring} END, talk_ms = talk_ms - {ring},
+            rang_ms = answer_ms + {ring} - least(start_ms, answer_ms)
+        FROM {name}_text texts WHERE texts.rowid = row AND answer_ms IS NOT NULL AND ring_read > 0""")
 
 
 def _find_empty_answers(db: DuckDBPyConnection, name: str) -> EmptyAnswers | None:
@@ -156,7 +170,9 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
     has_lrn = "lrn" in file.columns
     # Even beside the times of answer and end, a duration shows when summer time began or ended during a call.
     talk = next((source for source in file.talk_sources if source.column is not None), None)
+    ring = file.subtracted_ringing
     read = {
+        "ring_read": file.talk_sql(ring, is_whole_file=True) if ring else "CAST(NULL AS BIGINT)",
         "start_read": file.time_sql("start"),
         "answer_read": file.time_sql("answer"),
         "end_read": file.time_sql("end"),
@@ -170,7 +186,7 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
     caller = columns.get("caller")
     call_id = kept["call_id"]
     values = {
-        **{name: name for name in ("start_read", "answer_read", "end_read", "talk_read")},
+        **{name: name for name in ("start_read", "answer_read", "end_read", "talk_read", "ring_read")},
         "number": file.numbering.plan.sql("called_digits"),
         "call_key": f"CASE WHEN {call_id} <> '' THEN hash({call_id}) END",
         "caller": last_digits_sql(caller.sql, caller.filled) if caller else null,
@@ -181,6 +197,12 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         "is_number_cut": f"CASE WHEN called_digits IS NULL THEN regexp_matches({columns['called'].sql}, '[0-9]') END",
         "is_number_mistyped": is_mistyped_sql(columns["called"].sql, columns["called"].filled),
         "is_talk_invalid": _is_talk_invalid_sql(file),
+        "lacks_talk": _lacks_talk_sql(file),
+        "is_ring_invalid": (
+            f"coalesce(ring_read < 0, {_has_text_sql(ring.column)}) AND {_may_be_answered_sql(file)}"
+            if ring and ring.column
+            else "FALSE"
+        ),
         "ends_too_early": _ends_too_early_sql(file),
     }
     if has_callers:
@@ -234,9 +256,22 @@ def _is_talk_invalid_sql(file: CallFile) -> str:
     column = file.talk_sources[0].column
     if column is None:
         return "FALSE"
-    is_text = f"NOT regexp_full_match(trim({column.sql}), '{NO_VALUE}', 'i')"
-    return f"""coalesce(CASE WHEN talk_read IS NULL THEN {is_text} WHEN abs(talk_read) > {TALK_MS_MAX} THEN TRUE
+    return f"""coalesce(CASE WHEN talk_read IS NULL THEN {_has_text_sql(column)}
+        WHEN abs(talk_read) > {TALK_MS_MAX} THEN TRUE
         WHEN talk_read < 0 THEN {_may_be_answered_sql(file)} END, FALSE)"""
+
+
+def _has_text_sql(column: Column) -> str:
+    return f"NOT regexp_full_match(trim({column.sql}), '{NO_VALUE}', 'i')"
+
+
+def _lacks_talk_sql(file: CallFile) -> str:
+    """Return the SQL condition for an answered row that has neither a duration nor both its answer and its end."""
+    # In a file with one time for each call, failed calls have that time too.
+    has_answer = "answer_read IS NOT NULL" if {"start", "answer"} <= file.columns.keys() else "FALSE"
+    begun = "start_read" if file.talk_sources[0].begun == "start" else "answer_read"
+    is_unknown = f"talk_read IS NULL AND end_read - {begun} IS NULL"
+    return f"CASE WHEN {is_unknown} THEN coalesce({_says_answered_sql(file)}, {has_answer}) ELSE FALSE END"
 
 
 def _may_be_answered_sql(file: CallFile) -> str:
@@ -327,7 +362,8 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
         WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
         WHEN is_time_invalid THEN '{INVALID_TIME}' WHEN is_number_cut THEN '{CUT_NUMBER}'
         WHEN is_number_mistyped THEN '{MISTYPED_NUMBER}' WHEN number IS NULL THEN '{WITHOUT_NUMBER}'
-        WHEN is_talk_invalid THEN '{INVALID_DURATION}' WHEN ends_too_early THEN '{ENDS_TOO_EARLY}' END"""
+        WHEN is_talk_invalid THEN '{INVALID_DURATION}' WHEN lacks_talk THEN '{WITHOUT_DURATION}'
+        WHEN is_ring_invalid THEN '{INVALID_RINGING}' WHEN ends_too_early THEN '{ENDS_TOO_EARLY}' END"""
     # Two files that have nothing but extensions can still be compared.
     has_external = db.execute(f"SELECT max(number) >= {10**EXTENSION_DIGITS_MAX} FROM {name}").fetchone() == (True,)
     is_internal = (

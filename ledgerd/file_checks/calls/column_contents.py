@@ -84,6 +84,7 @@ class Column:
 
     Attributes:
         sql: of its text.
+        written_sql: of the text in the file, which differs if the column was rewritten.
         cells: those of the sample's rows, empty ones included.
         is_joined: it is made of two columns.
     """
@@ -92,10 +93,16 @@ class Column:
         """Describe a column."""
         self.sample = sample
         self.name = name
-        self.sql = sql
+        self.sql = self.written_sql = sql
         self.cells = cells
         self.filled = [cell for cell in cells if not is_no_value(cell)]
         self.is_joined = False
+
+    def rewritten(self, sql: str, cells: Sequence[str]) -> Column:
+        """Return this column with its cells in another spelling."""
+        column = Column(self.sample, self.name, sql, cells)
+        column.written_sql = self.written_sql
+        return column
 
     def joined_with(self, clock: Column) -> Column:
         """Return the times that this column's dates and another one's times of day make."""
@@ -172,6 +179,11 @@ class Column:
     def is_day(self) -> bool:
         """Return whether the cells are dates, at most with the midnight that a spreadsheet adds."""
         return self.is_time and all(moment.ms % DAY_MS == 0 for moment in self.moments())
+
+    @property
+    def is_written_day(self) -> bool:
+        """Return whether the cells are dates, and not numbers such as 91030 that a spreadsheet may mean as one."""
+        return self.is_day and not self.is_counted_time
 
     @cached_property
     def is_counted_time(self) -> bool:

@@ -26,6 +26,7 @@ _ONLY_NUMBERS: Final = re.compile(r"(?:called|callee|dial+ed|destination|dest|ds
 """Matches the names that cannot mean anything but the called number."""
 _PROBLEMS: Final = {
     **dict.fromkeys(CALL_TIMES, ("invalid time", "e.g. 2026-12-10 10:00:00")),
+    "start_time": ("invalid time of day", "e.g. 14:10:30 or 141030"),
     "called": ("the called number column contains no telephone numbers", "e.g. +442079460101"),
     "lrn": ("the LRN column contains no telephone numbers", "e.g. 12025550100"),
     "talk": ("invalid duration", "e.g. 65 or 1:05"),
@@ -103,6 +104,17 @@ def refuse_named_durations(file: str, roles: ColumnRoles, source: TalkSource) ->
             raise unreadable_column_error(file, "talk", column)
         if column is source.column:
             return
+
+
+def refuse_unused_clock(file: str, roles: ColumnRoles, source: TalkSource) -> None:
+    """Raise InputError if every call would begin at midnight, although a column is named as its time of day."""
+    start = roles.chosen.get("start")
+    if start is None or start.is_joined or not start.is_day or "answer" in roles.chosen:
+        return
+    for column in (column for field in ("start_time", "answer") for column in roles.named(field)):
+        has_times = column.mostly(lambda cell: re.search("[1-9]", cell))
+        if has_times and column is not source.column and not column.is_written_day:
+            raise unreadable_column_error(file, "start_time", column)
 
 
 def _has_figures(cell: str) -> bool:

@@ -31,7 +31,8 @@ Invariants:
 
 - A row is yielded as a call, yielded with a fault, or counted by ``count_skipped``.
 - A row keeps the identity and the content hash that earlier releases gave it, or a second import could bill it again.
-  The hash is of the document's text, so even the order of its keys matters.
+  The hash is of the document's text, so even the order of its keys matters. A row from which release 1.9 read other
+  times has that reading in its details, by which its record is recognised.
 
 Tests:
 
@@ -45,7 +46,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from hashlib import file_digest
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -53,7 +54,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 
 from ledger.commitment import PRIVATE_TEXT_MAX
-from ledger.errors import FieldError
+from ledger.errors import ConfigError, FieldError
 from ledger.texts import Text
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
@@ -172,9 +173,10 @@ class _TrunkHeaders(NamedTuple):
 class ExportFile(PricedFiles):
     """The calls of an export in both directions and on all trunks, without prices. Close it after use."""
 
-    def __init__(self, path: Path, choices: Choices) -> None:
-        """Read the file. Raises ConfigError."""
-        super().__init__({"ours": path}, None, choices, has_details=True)
+    def __init__(self, path: Path, choices: Choices, *, as_1_9: bool = False) -> None:
+        """Read the file. Raises ConfigError. as_1_9: see ``CallFile``."""
+        super().__init__({"ours": path}, None, choices, has_details=True, as_1_9=as_1_9)
+        self._path = path
         self.file = self.sides["ours"].file
         self.side_columns = find_side_columns(self.file)
         self.details = DetailColumns(self.file)
@@ -195,7 +197,7 @@ class ExportFile(PricedFiles):
         prefer_incoming_side(file)
         caller = file.columns["caller"].sql if "caller" in file.columns else "''"
         # The column of time zones was added by a switch's profile, and is not one of the row's cells.
-        cell_sql = ["NULL" if column.name == ZONE_COLUMN else column.sql for column in file.sample.columns]
+        cell_sql = ["NULL" if column.name == ZONE_COLUMN else column.written_sql for column in file.sample.columns]
         cells = f"[{', '.join(cell_sql)}]"
         # A second column may have the number as the customer sent it, with a prefix such as 7701 that identifies them.
         called = written = file.columns["called"].sql
@@ -287,7 +289,7 @@ class ExportFile(PricedFiles):
         used |= {*side.kinds, *trunk_columns(file)}
         # The columns that mark partial records are known only by the SQL that reads them.
         part_sql = f"{side.parts.number_sql} {side.parts.flag_sql}"
-        used.update(column for column in file.sample.columns if re.search(rf"\b{column.sql}\b", part_sql))
+        used.update(column for column in file.sample.columns if re.search(rf"\b{column.written_sql}\b", part_sql))
         return find_unused_labels(self.db, file, {*used, file.talk_sources[0].column})
 
     @cached_property
@@ -429,6 +431,7 @@ class ExportFile(PricedFiles):
         notes = tuple(self.details.notes)
         rejections = find_rejections(self.db, self.file)
         spell = identity_speller(self.file.sheet)
+        earlier = self._readings_of_1_9()
         cursor, identical_rows = self._select_rows()
         side_columns = [tuple(column) for column in self.side_columns.values()]
 
@@ -463,6 +466,8 @@ class ExportFile(PricedFiles):
                 if guessed_prefixes:
                     details.has_guessed_prefix = called_as_written.lstrip("+").startswith(guessed_prefixes)
                 details.is_identical = number - 1 in identical_rows
+                if earlier and (old := earlier.get(number)) and old != _encode(reading):
+                    details.earlier_reading = old.decode()
                 if part is None:
                     details.is_attempt = is_attempt
                     details.is_repeat = is_repeat
@@ -474,6 +479,24 @@ class ExportFile(PricedFiles):
                     details.has_more_parts = bool(has_more)
                     details.has_earlier_parts = bool(has_earlier)
                 yield self._readable_row(number, document, reading, details)
+
+    def _readings_of_1_9(self) -> dict[int, bytes]:
+        """Return the encoded reading that release 1.9 had for each row's number; nothing if it read the file alike."""
+        if not self.file.differs_from_1_9:
+            return {}
+        try:
+            with ExportFile(self._path, self.choices, as_1_9=True) as export:
+                spell = identity_speller(export.file.sheet)
+                cursor, _ = export._select_rows()
+                return {
+                    number: _encode(_describe_call(_Call(*call), occurrence, spell))
+                    for batch in iter(partial(cursor.fetchmany, BATCH_ROWS), [])
+                    for number, fault, _, _, occurrence, _, _, _, *call in batch
+                    if not fault
+                }
+        except ConfigError:
+            # That release refused the file.
+            return {}
 
     def _trunk_headers(self) -> _TrunkHeaders:
         names = self.file.sheet.names

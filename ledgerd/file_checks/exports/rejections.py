@@ -96,6 +96,8 @@ def _bad_cell(file: CallFile, why: str, cells: Mapping[str, str | None]) -> tupl
         column = file.columns["called"]
     elif why == call_table.CUT_OFF:
         return "", ""
+    elif why == call_table.INVALID_RINGING and file.subtracted_ringing and file.subtracted_ringing.column:
+        column = file.subtracted_ringing.column
     else:
         column = file.talk_sources[0].column or file.columns["end"]
     return column.name, cell_of(column.name)

@@ -11,18 +11,13 @@ from typing import TYPE_CHECKING, Final
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_table import CallTable
+from ledgerd.file_checks.calls.ring_columns import CLOCK_STEP_MS, TALK_NAME
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-CLOCK_STEP_MS: Final = 1_000
-"""Times in whole seconds may differ from a duration by this much."""
 UNANSWERED_SHARE: Final = 0.1
 """If so many calls have no duration, these are not only the ones that failed before they rang."""
-_TALK_NAME: Final = re.compile(
-    r"bill|talk|convers|connect|charg|answered|incall|holdtime|sessiontime|real|actual|rated|feetime|accounted|"
-    r"gesprae?ch|通话"
-)
 _SETUP_NAME: Final = re.compile(r"setup|invite|seiz|initiat|attempt|originat")
 
 
@@ -30,6 +25,9 @@ def explain_ringing(table: CallTable) -> str:
     """Return why a file's durations seem to include ringing; empty if they do not."""
     file = table.file
     source = table.file.talk_sources[0]
+    if (ring := file.ring_column) and ring.source.column:
+        is_open = ring.in_durations == "unknown"
+        return f"calls in {file.file} last at least as long as their {ring.source.column.name}" if is_open else ""
     if source.column is None:
         return f"{file.file} contains only start and end times" if source.begun == "start" else ""
     if table.has_ringing or _has_unanswered_durations(file):
@@ -41,7 +39,7 @@ def explain_ringing(table: CallTable) -> str:
 
 def is_talk_time_assumed(db: DuckDBPyConnection, file: CallFile) -> bool:
     """Return whether neither the name of the durations nor the calls show that ringing is left out."""
-    if not _may_be_whole_call(file):
+    if file.ring_column or not _may_be_whole_call(file):
         return False
     # A duration leaves out ringing if it is shorter than that, or than the time from start to end.
     is_shorter = (
@@ -59,7 +57,7 @@ def is_talk_time_assumed(db: DuckDBPyConnection, file: CallFile) -> bool:
 def _may_be_whole_call(file: CallFile) -> bool:
     """Return whether no profile, name or time says that the durations begin with the answer."""
     column = file.talk_sources[0].column
-    if column is None or file.switch is not None or _TALK_NAME.search(normalize_column_name(column.name)):
+    if column is None or file.switch is not None or TALK_NAME.search(normalize_column_name(column.name)):
         return False
     return "answer" not in file.columns or ("start" in file.columns and "end" not in file.columns)
 

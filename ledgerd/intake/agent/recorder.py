@@ -356,13 +356,14 @@ class Recorder:
         """Add to ``batch`` those candidates that the vault does not have yet, each once."""
         keys = [candidate.made.entry.record_key for candidate in candidates]
         keys += [candidate.made.onward.entry.record_key for candidate in candidates if candidate.made.onward]
+        keys += [candidate.made.earlier.entry.record_key for candidate in candidates if candidate.made.earlier]
         rows = self._vault.find(keys)
         contents = {key: row.content for key, row in rows.items() if row.tx_id is not None}
         added: dict[bytes, Sequence[Frame | PendingDocument]] = {}
         rebuilt: list[CandidateRecord] = []
         attempts = AttemptConflicts(self.builder, self._vault)
         for candidate in candidates:
-            made = candidate.made
+            made = _as_recorded(candidate.made, contents)
             documents = candidate.documents
             entry = made.entry
             first = documents[0]
@@ -413,6 +414,12 @@ class Recorder:
             batch.finished += [part.number for part in documents if isinstance(part, PendingDocument)]
         if rebuilt:
             self._select_new_records(rebuilt, batch)
+
+
+def _as_recorded(made: BuiltRecord, contents: Mapping[bytes, bytes]) -> BuiltRecord:
+    """Return a row's record as release 1.9 built it, if that is the one in the vault. contents: by record key."""
+    is_recorded = contents.get(made.entry.record_key) == made.entry.content
+    return made.earlier if made.earlier and not is_recorded and made.earlier.entry.record_key in contents else made
 
 
 def _is_repeat(documents: Sequence[Frame | PendingDocument]) -> bool:

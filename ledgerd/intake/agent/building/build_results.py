@@ -53,6 +53,8 @@ class BuiltRecord(msgspec.Struct, array_like=True, tag=3, gc=False):
     """Its priced leg, if a worker has made one; see ``worker_pricing``."""
     warnings: tuple[str, ...] = ()
     """One sentence for each value that was left out, for a sender that waits."""
+    earlier: BuiltRecord | None = None
+    """The record that release 1.9 made of the same row, if it read other times. It is only ever looked up."""
 
 
 class PreparedRecord(msgspec.Struct, array_like=True, gc=False):

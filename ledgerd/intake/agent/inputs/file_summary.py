@@ -47,7 +47,7 @@ class CallDoubt(msgspec.Struct, frozen=True, kw_only=True):
     subject: DoubtSubject
     """`short_numbers`: they were skipped. `ringing`: their durations may include it. `charges`: the switch's own
     differ from ours. `zero_durations`: they have an answer time, but may have failed; each counts as a minute.
-    `talk_time`: nothing shows whether their durations include ringing, which is only a notice; `seconds` is an
+    `talk_time`: nothing shows whether their durations include ringing; `seconds` is an
     estimate of it. `outcomes`: they have a duration, but an unknown status or record type. `both_legs`: they are the
     outbound rows of calls that also have an inbound one, in a file without trunks. `uncertain_durations`: they are a
     platform's CDRs that an agent would ask about."""

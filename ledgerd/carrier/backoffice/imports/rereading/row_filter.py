@@ -52,7 +52,15 @@ class RereadRowFilter:
         stored.save([digest for digest in digests.values() if digest not in reread], time_ms, source.export)
         if reread:
             self._count_skipped(source, [call for index, call in calls.items() if digests[index] in reread], time_ms)
-        return [digests.get(index) not in reread for index in range(len(rows))]
+        # Unanswered rows are not remembered, so each shares the fate of the next answered one, or else of the last.
+        is_kept = digests[max(digests)] not in reread
+        are_kept = []
+        for index in reversed(range(len(rows))):
+            is_kept = digests[index] not in reread if index in digests else is_kept
+            call = rows[index].source
+            follows = index in digests or (isinstance(call, SourceCall) and not call.answer_ms)
+            are_kept.append(is_kept or not follows)
+        return are_kept[::-1]
 
     def _settle_rejections(
         self, rows: Sequence[FoundDocument], digests: Mapping[int, RowDigest], stored: ImportedRows

@@ -98,6 +98,8 @@ class RowDetails(msgspec.Struct, gc=False, kw_only=True, omit_defaults=True):
     has_earlier_parts: bool = False
     part_durations: str = ""
     notes: tuple[str, ...] = ()
+    earlier_reading: str = ""
+    """The JSON of the row's ``RowReading`` in release 1.9, if that differs."""
 
 
 class _RowDocument(msgspec.Struct, rename={"reading": READING_FIELD, "details": DETAILS_FIELD}):
@@ -124,6 +126,20 @@ def parse_export_row(raw: str) -> SourceCall:
     except msgspec.ValidationError as error:
         raise FieldError("invalid row", where=READING_FIELD, expected="a row of a call export", actual=error) from None
     return make_export_call(row.reading, row.details, row.src_ip, raw)
+
+
+def as_read_earlier(call: SourceCall) -> SourceCall | None:
+    """Return the call that release 1.9 read from the same row of an export; None unless that is another."""
+    if call.platform != EXPORT_PLATFORM or '"earlier_reading":"' not in call.raw:
+        return None
+    try:
+        row = _decode(call.raw)
+        # Only this member of the document differs, apart from the details, which no hash covers.
+        member = f'"{READING_FIELD}":'
+        raw = call.raw.replace(member + _encode(row.reading).decode(), member + row.details.earlier_reading, 1)
+        return parse_export_row(raw)
+    except msgspec.DecodeError, FieldError:
+        return None
 
 
 def make_export_call(reading: RowReading, details: RowDetails, address: str, raw: str) -> SourceCall:

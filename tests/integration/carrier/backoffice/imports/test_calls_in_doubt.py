@@ -145,7 +145,7 @@ def test_durations_that_include_ringing_stop_the_closing_once_for_a_source(tmp_p
 
 
 @pytest.mark.parametrize("way", ["import", "watch", "preview", "choice"])
-def test_durations_that_may_include_ringing_are_a_notice_until_they_are_confirmed(tmp_path, way):
+def test_durations_that_may_include_ringing_stop_the_closing_until_they_are_confirmed(tmp_path, way):
     inbox, config = watch_exports(tmp_path)
     rows = (call.row().split(",") for call in CALLS)
     text = "Start,Caller,Called,Duration (s),Orig IP,Term IP\n" + "".join(",".join(row[1:]) for row in rows)
@@ -162,10 +162,10 @@ def test_durations_that_may_include_ringing_are_a_notice_until_they_are_confirme
         if way != "choice":
             until(lambda: "The durations in calls.csv were taken for talk time" in alpha.command("sources", "list"))
         if way in {"import", "watch"}:
-            assert "This concerns 20 calls (3.3 minutes)" in read_notice(alpha)
-        assert alpha.close_day() == amounts_of(CALLS)
-        if way in {"import", "watch"}:
+            with pytest.raises(RefusedError, match=r"may be wrong by 20 calls \(3.3 minutes\)"):
+                alpha.close_day()
             confirm(alpha)
+        assert alpha.close_day() == amounts_of(CALLS)
         assert list_sources(alpha)["questions"] == []
 
 

@@ -56,8 +56,8 @@ _DOUBT_TEXTS: Final[dict[DoubtSubject, str]] = {
     "ringing": "The durations in {source} seem to include ringing, which is then billed as talk time. If the switch "
     "can export answer times or talk times, undo these files and import them with that column.",
     "talk_time": "Nothing shows whether the durations in {source} include ringing, so they are billed as talk time. "
-    "Compare one call with the switch. If they include it, undo these files and import them with answer times or talk "
-    "times. The value is that of ten seconds for each call.",
+    "Compare one call with the switch. Confirm if they are talk time, or if ringing is to be billed. Otherwise undo "
+    "these files, and import them with answer times or talk times. The value is that of ten seconds for each call.",
     "charges": "The switch's own charges or billed durations in {source} differ from those by your rates. Check the "
     "columns, trunks and rates. The import preview of a file shows both amounts by account and day.",
     "zero_durations": "Many calls in {source} have an answer time, but no duration. They count as answered, so any "
@@ -201,7 +201,7 @@ def find_skipped_rows(facts: Facts) -> Iterator[Finding]:
 
 
 def find_misread_calls(facts: Facts) -> Iterator[Finding]:
-    """Find the calls whose files may have been read wrongly. That a duration may include ringing is only a notice."""
+    """Find the calls whose files may have been read wrongly."""
     if facts.has_start:
         compare_waiting_charges(facts.service, (facts.from_ms, facts.until_ms), facts.router)
         compare_accounts_again(facts.service, facts.partner, facts.router)
@@ -224,7 +224,6 @@ def find_misread_calls(facts: Facts) -> Iterator[Finding]:
                 from_ms=doubt.from_ms,
                 until_ms=doubt.until_ms,
                 size=Size(doubt.calls, doubt.seconds),
-                stops_closing=subject != "talk_time",
                 question=question,
             )
 
