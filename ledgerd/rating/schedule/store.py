@@ -54,6 +54,15 @@ class Schedule:
         answers = (upload.answer for upload in self.rates(tariff).uploads.values() if upload.answer)
         return max(reversed(list(answers)), key=lambda answer: answer.time_ms, default=None)
 
+    def listed_start_ms(self, upload: Upload) -> int:
+        """Return when an upload first changes a rate, or its own start if a deck from between the two overrides it."""
+        others = (other for other in self.uploads if other.tariff == upload.tariff and other.undone_ms is None)
+        own = upload.from_ms, upload.number
+        is_overridden = any(
+            own < (other.from_ms, other.number) and other.from_ms < upload.effective_ms for other in others
+        )
+        return upload.from_ms if is_overridden else upload.effective_ms
+
     def series_of(self, upload: Upload, kept: KeptConnection | None = None) -> Series:
         """Return the series in which an upload is, or would be, stored."""
         alike = (other for other in self.uploads if (other.tariff, other.mode) == (upload.tariff, upload.mode))
@@ -61,12 +70,15 @@ class Schedule:
 
     def draft_upload(self, tariff: Tariff, mode: Mode, file: DeckFile, terms: RateTerms) -> Upload:
         """Describe a deck as the next upload."""
+        # Decks combine in the order of their starts, so an amendment starts with its first row, and not before.
+        amends_rates = mode == "amend" and bool(self.rates(tariff).uploads)
+        from_ms = max(file.from_ms, file.first_change_ms) if amends_rates else file.from_ms
         return Upload(
             number=len(self.uploads) + 1,
             tariff=tariff,
             mode=mode,
-            from_ms=file.from_ms,
-            terms=self._with_amended_region(tariff, terms, file.from_ms) if mode == "amend" else terms,
+            from_ms=from_ms,
+            terms=self._with_amended_region(tariff, terms, from_ms) if mode == "amend" else terms,
             lengths=file.lengths,
             rates=file.rates,
             origin_sheets=file.origin_sheets,

@@ -144,7 +144,7 @@ class OwnRates:
                 product=upload.tariff.product,
                 mode=upload.mode,
                 from_ms=upload.from_ms,
-                start=format_start(upload.effective_ms, account.zone),
+                start=format_start(account.schedule.listed_start_ms(upload), account.zone),
                 currency=upload.terms.currency,
                 rates=upload.rates,
                 file=upload.file,

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import duckdb
 import pytest
+from msgspec.structs import replace
 
 from ledger.errors import ConfigError, InputError, StoreDamaged
 from ledger.util.time_units import DAY_MS, HOUR_MS
@@ -271,3 +272,15 @@ def test_a_kept_connection_notices_new_decks_damage_and_a_replaced_file(store):
             price(rates)
         store.path.write_bytes(intact)
         assert price(rates) == 200
+
+
+@pytest.mark.parametrize("is_from_1_9", [False, True])
+def test_an_amendment_applies_from_its_listed_day(store, is_from_1_9):
+    """A full deck that starts before an amendment's first row does not cancel it, unless release 1.9 stored that so."""
+    store.apply([draft(store, Deck("replace", DAYS[0], [("44", DAYS[0], 1)]).text())])
+    upload, file = draft(store, Deck("amend", DAYS[7], [("44", DAYS[7], 2)]).text(), DAYS[1], "amend")
+    (amendment,) = store.apply([(replace(upload, from_ms=file.from_ms) if is_from_1_9 else upload, file)])
+    store.apply([draft(store, Deck("replace", DAYS[3], [("44", DAYS[3], 3)]).text(), DAYS[3])])
+    rates = actual_rates(store.read().rates(TARIFF))
+    assert [rates[NUMBERS[1], DAYS[day]][0] for day in (2, 6, 7)] == [1, 3, 3 if is_from_1_9 else 2]
+    assert store.read().listed_start_ms(amendment) == DAYS[1 if is_from_1_9 else 7] * DAY_MS
