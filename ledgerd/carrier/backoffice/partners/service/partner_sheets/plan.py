@@ -5,6 +5,7 @@ Source: docs/settle/many-partners.md, "Add partners from a spreadsheet".
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -33,6 +34,7 @@ from ledgerd.carrier.backoffice.partners.service.partner_sheets.sheet_cells impo
     short_name_of,
 )
 from ledgerd.carrier.backoffice.partners.service.partner_sheets.sheet_file import COLUMNS, Sheet, SheetRow
+from ledgerd.carrier.backoffice.partners.service.partner_sheets.switch_names import trunks_by_name
 from ledgerd.carrier.billing.books.books_file import BooksFile
 from ledgerd.carrier.billing.books.records import PaymentTerm, TermStart
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
@@ -46,9 +48,12 @@ from ledgerd.carrier.mediation.trunks.trunks_file import declare_trunks, find_in
 from ledgerd.intake.cdr.platforms.leg_direction import OUTGOING
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.intake.cdr.trunks.transfers import unused_name
+from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
 from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option
 from ledgerd.rating.periods import Cycle, format_day
 
+TRUNK_NAME_CHARACTERS_MAX: Final = 60
+"""Leaves room for the number of a further trunk."""
 _DEFAULT_TERMS: Final = {"cycle": "month", "billing_timezone": "UTC", "payment_days": "30"}
 
 
@@ -104,8 +109,11 @@ class SheetPlan(msgspec.Struct):
     """The products that may be misspelt. They have to be confirmed."""
 
 
-def plan_sheet(carrier: Carrier, sheet: Sheet) -> SheetPlan:
-    """Return what a sheet would add, with the problems of all its rows. Raises LedgerError."""
+def plan_sheet(carrier: Carrier, sheet: Sheet, seen: Sequence[SeenTrunk] = ()) -> SheetPlan:
+    """Return what a sheet would add, with the problems of all its rows. Raises LedgerError.
+
+    seen: the trunks of recent calls, which show in which field the switch writes a trunk's name.
+    """
     plan = SheetPlan(unused=sheet.unused)
     by_partner = defaultdict[str, list[SheetRow]](list)
     # Like the terms, a short name is needed in only one of a partner's rows.
@@ -127,7 +135,7 @@ def plan_sheet(carrier: Carrier, sheet: Sheet) -> SheetPlan:
                     check_title_is_free(titles, partner, planned.title, where=Setting("partner"))
                     titles[partner] = planned.title
                 plan.partners.append(planned)
-    _plan_trunks(carrier, plan, by_partner)
+    _plan_trunks(carrier, plan, by_partner, seen)
     plan.partners = [_with_term_start(partner, plan.trunks) for partner in plan.partners]
     products = {each.row: each.trunk for each in plan.trunks if each.is_new}
     column = COLUMNS["product"][0]
@@ -251,22 +259,29 @@ def _read_present_terms(carrier: Carrier, partner: str) -> dict[str, str] | None
     }
 
 
-def _plan_trunks(carrier: Carrier, plan: SheetPlan, by_partner: Mapping[str, Sequence[SheetRow]]) -> None:
+def _plan_trunks(
+    carrier: Carrier, plan: SheetPlan, by_partner: Mapping[str, Sequence[SheetRow]], seen: Sequence[SeenTrunk]
+) -> None:
     present = read_declared_trunks(carrier)
     rows = [(name, row) for name, own in by_partner.items() for row in own if TRUNK_SETTINGS & row.cells.keys()]
     taken = {*present, *(row.cells.get("name", "") for _, row in rows)}
     planned = dict[str, SheetTrunk]()
     for partner, row in rows:
         with _noting_problem(plan, row.number):
-            trunk = parse_trunk_cells(partner, row.cells)
-            same = (name for name, other in present.items() if other == trunk)
-            name = row.cells.get("name") or next(same, "") or unused_name(partner, taken)
-            if name in planned:
-                raise ConfigError(f"row {planned[name].row} has the same trunk", where=Setting("name"), actual=name)
-            if present.get(name, trunk) != trunk:
-                raise ConfigError("another trunk already has this name", where=Setting("name"), actual=name)
-            taken.add(name)
-            planned[name] = SheetTrunk(name, row.number, name not in present, trunk)
+            written = row.cells.get("name", "")
+            # A switch's name for a trunk may have characters that ours cannot.
+            stated = re.sub(r"[^A-Za-z0-9_-]+", "-", written).strip("-_")[:TRUNK_NAME_CHARACTERS_MAX]
+            for place, trunk in enumerate(trunks_by_name(parse_trunk_cells(partner, row.cells), written, seen)):
+                same = (name for name, other in present.items() if other == trunk)
+                # Calls may have shown the name in another field since an earlier upload of this row.
+                is_further = place or (trunk.fields and stated in present and present[stated].partner == partner)
+                name = (not is_further and stated) or next(same, "") or unused_name(stated or partner, taken)
+                if name in planned:
+                    raise ConfigError(f"row {planned[name].row} has the same trunk", where=Setting("name"), actual=name)
+                if present.get(name, trunk) != trunk:
+                    raise ConfigError("another trunk already has this name", where=Setting("name"), actual=name)
+                taken.add(name)
+                planned[name] = SheetTrunk(name, row.number, name not in present, trunk)
     invalid = find_invalid_trunks(carrier, {name: each.trunk for name, each in planned.items() if each.is_new})
     for name, error in invalid.items():
         _note_problem(plan, planned[name].row, error)

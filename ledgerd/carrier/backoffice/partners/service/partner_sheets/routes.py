@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -19,6 +20,7 @@ from ledgerd.carrier.service.account_api.page_requests import UPLOAD_BYTES_MAX, 
 from ledgerd.carrier.service.account_api.page_signing import uploaded_file
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input
+from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
 
 _EXAMPLE_FILE: Final = {"name": "partners.csv", "data": "UGFydG5lcixDdXJyZW5jeQpkZWx0YSxFVVIK"}
 
@@ -35,9 +37,9 @@ class PartnerSheetRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
     """Add them even if the preview has warnings."""
 
 
-def _answer(carrier: Carrier, asked: PartnerSheetRequest, actor: str) -> SheetPlan:
+def _answer(carrier: Carrier, asked: PartnerSheetRequest, actor: str, seen: Sequence[SeenTrunk]) -> SheetPlan:
     with uploaded_file(asked.file) as path:
-        plan = plan_sheet(carrier, read_sheet(path))
+        plan = plan_sheet(carrier, read_sheet(path), seen)
     if asked.is_preview:
         return plan
     if plan.problems:
@@ -66,9 +68,10 @@ async def post_sheet(request: web.Request) -> SheetPlan:
     service = request.app[SERVICE]
     actor = service.tokens.require(request, "settle").name
     asked = await read_json(request, PartnerSheetRequest, bytes_max=2 * UPLOAD_BYTES_MAX)
+    seen = await service.read_router(lambda router: router.seen_trunks())
     with as_invalid_input():
         try:
-            plan = await asyncio.to_thread(_answer, service.carrier, asked, actor)
+            plan = await asyncio.to_thread(_answer, service.carrier, asked, actor, seen)
         finally:
             service.routes_changed.set()
         if plan.is_applied:

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.base.tables.amounts import CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.base.tables.dates import DateOrder, is_year_first, parse_date
 from ledgerd.carrier.backoffice.partners.service.partner_settings import (
@@ -27,6 +28,7 @@ from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direc
 from ledgerd.intake.cdr.trunks.declarations import PORT_MAX, TrunkDeclaration
 from ledgerd.intake.cdr.trunks.number_formats import normalize_format
 from ledgerd.rating.decks.increments import parse_rounding_option
+from ledgerd.rating.decks.zone_names import find_zone
 from ledgerd.rating.periods import format_day
 
 SHORT_NAME_CHARACTERS_MAX: Final = 32
@@ -46,6 +48,8 @@ _DIRECTIONS: Final[dict[str, Direction]] = {
 }
 _ZERO_FRACTION: Final = re.compile(r"\A([0-9]+)[.,]00?\Z")
 """Matches a whole number as spreadsheets may write it. With three zeros, it may be a thousand."""
+_WITH_PORT: Final = re.compile(r"(?P<host>[0-9.]+|\[[0-9A-Fa-f:.]+\]):(?P<port>[0-9]+)")
+_UTC_OFFSET: Final = re.compile(r"\(?(?:UTC|GMT) ?[-+\u2212] ?[0-9]{1,2}(?::?[0-9]{2})?\)?", re.IGNORECASE)
 _DATE_IN_EITHER_ORDER: Final = re.compile(r"([0-9]{1,2})[-/]([0-9]{1,2})[-/]([0-9]{2,4})\b")
 _PLAIN_LETTERS: Final = str.maketrans({"ł": "l", "ø": "o", "đ": "d", "ð": "d", "æ": "ae", "œ": "oe", "þ": "th"})
 """Latin letters that Unicode does not decompose."""
@@ -84,15 +88,37 @@ def parse_terms(cells: Mapping[str, str], order: DateOrder = "") -> dict[str, st
 def parse_trunk_cells(partner: str, cells: Mapping[str, str]) -> TrunkDeclaration:
     """Return the trunk of a row. Its addresses, prefix and format are yet to be validated."""
     number_format = cells.get("number_format", "")
+    addresses, port = _split_port(re.findall(r"[^\s,;]+", cells.get("address", "")), cells.get("port", ""))
     return TrunkDeclaration(
         partner=partner,
         direction=_choose(_DIRECTIONS, cells.get("direction", ""), "direction", "customer, supplier or both"),
         product=cells.get("product", "").lower(),
-        address=re.findall(r"[^\s,;]+", cells.get("address", "")),
-        port=_parse_number(cells.get("port", "0"), "port", PORT_MAX),
+        address=addresses,
+        port=port,
         tech_prefix=_without_fraction(cells.get("tech_prefix", "")),
         number_format=normalize_format(number_format) or number_format,
     )
+
+
+def _split_port(addresses: Sequence[str], stated: str) -> tuple[list[str], int]:
+    """Return addresses such as ``198.51.100.21:5060`` without their port, and the one port that the row has."""
+    matches = {address: _WITH_PORT.fullmatch(address) for address in addresses}
+    texts = [match["port"] if match else stated or "0" for match in matches.values()] + [stated] * bool(stated)
+    ports = {_parse_number(text, "port", PORT_MAX) for text in texts}
+    if len(ports) > 1:
+        raise ConfigError("a trunk has one port", where=Setting("address"), hint="Give each port a row of its own")
+    return [match["host"].strip("[]") if match else text for text, match in matches.items()], max(ports, default=0)
+
+
+def _parse_currency(text: str, setting: str) -> str:
+    """Return the code of a currency, or of its sign. Many currencies have a plain dollar sign."""
+    return parse_currency(text if text == "$" else CURRENCY_SIGNS.get(text, text), setting)
+
+
+def _parse_zone(text: str) -> str:
+    """Return the name of a time zone, which may be written as an offset such as ``GMT+4``."""
+    name = find_zone(text.upper().strip("()")) if _UTC_OFFSET.fullmatch(text) else ""
+    return parse_billing_zone(ProposedTerms(billing_timezone=name or text))
 
 
 def _choose[T](choices: Mapping[str, T], text: str, setting: str, expected: str) -> T:
@@ -134,10 +160,10 @@ _TERM_PARSERS: Final[dict[str, Callable[[str], str]]] = {
     "email": lambda text: ", ".join(parse_recipients(text)),
     "postal_address": lambda text: normalize_name_and_address(text).strip(),
     "partner": _parse_name,
-    "currency": lambda text: parse_currency(text, "currency"),
-    "their_currency": lambda text: parse_currency(text, "their_currency"),
+    "currency": lambda text: _parse_currency(text, "currency"),
+    "their_currency": lambda text: _parse_currency(text, "their_currency"),
     "cycle": lambda text: _choose(_CYCLES, text, "cycle", "month, half-month, week or day"),
-    "billing_timezone": lambda text: parse_billing_zone(ProposedTerms(billing_timezone=text)),
+    "billing_timezone": _parse_zone,
     "payment_days": _parse_payment_days,
     "call_rounding": lambda text: str(parse_rounding_option(_without_fraction(text))),
 }

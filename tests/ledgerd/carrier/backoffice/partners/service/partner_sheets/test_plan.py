@@ -12,6 +12,7 @@ from ledgerd.carrier.backoffice.partners.service.partner_sheets.plan import appl
 from ledgerd.carrier.backoffice.partners.service.partner_sheets.sheet_file import ROWS_MAX, read_sheet
 from ledgerd.carrier.mediation.trunks.trunks_file import declare_trunk, read_declared_trunks
 from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
 from tests.integration.service.whole_way_kit import make_carrier
 
 ROWS = [
@@ -191,3 +192,28 @@ def test_one_row_of_a_partner_gives_its_short_name(carrier, name, short_names):
     assert plan.problems == []
     assert [(each.partner, each.title) for each in plan.partners] == [("gam", name)]
     assert [each.trunk.partner for each in plan.trunks] == ["gam", "gam"]
+
+
+def test_signs_ports_and_offsets_are_read(carrier):
+    plan = plan_of(carrier, "Partner,Currency,Time zone,Address\nbeta,€,GMT+4,198.51.100.21:5060 [2001:db8::1]:5060")
+    assert [(each.currency, each.billing_timezone) for each in plan.partners] == [("EUR", "Etc/GMT-4")]
+    assert [(each.trunk.address, each.trunk.port) for each in plan.trunks] == [(["198.51.100.21", "2001:db8::1"], 5060)]
+    plan = plan_of(carrier, "Partner,Currency,Address\nbeta,$,\ngamma,EUR,192.0.2.1:5060 192.0.2.2")
+    assert [problem.column for problem in plan.problems] == ["Currency", "Addresses"]
+
+
+def test_calls_match_the_switchs_name_for_a_trunk(carrier):
+    rows = ["beta,EUR,Beta SIP 1,customer,", "gamma,EUR,GAMMA_OUT,supplier,192.0.2.1", "oak,EUR,oak,,"]
+    (path := carrier.path.parent / "partners.csv").write_text("\n".join(["Partner,Currency,Trunk,Direction,IP", *rows]))
+    seen = [SeenTrunk("Egress gateway", "gamma_out", "outgoing", 1, 0, 0)]
+    plan = plan_sheet(carrier, read_sheet(path), seen)
+    assert [(each.name, each.trunk.fields or each.trunk.address) for each in plan.trunks] == [
+        ("Beta-SIP-1", {"incoming_trunk": "Beta SIP 1"}),
+        ("GAMMA_OUT", ["192.0.2.1"]),
+        ("GAMMA_OUT-2", {"Egress gateway": "gamma_out"}),
+        ("oak", {"incoming_trunk": "oak"}),
+        ("oak-2", {"outgoing_trunk": "oak"}),
+    ]
+    apply_plan(carrier, plan, "test")
+    again = plan_sheet(carrier, read_sheet(path), seen)
+    assert (again.problems, [each.is_new for each in again.trunks]) == ([], [False] * 5)
