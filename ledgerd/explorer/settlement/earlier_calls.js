@@ -8,14 +8,31 @@ import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { progressBar } from "../lib/uploads.js";
 import { lastMonths, runForm, select, signingForm, submitStep, textInput } from "./forms.js";
-import { periodName } from "./settlement_api.js";
+import { money, periodName } from "./settlement_api.js";
 
+const AMOUNT_PLACES = 4;
 const COUNTS = ["redirected", "reassigned", "repriced", "withdrawn", "restored", "passed_on"];
 /** A customer's number format also prices the supplier's side. */
 export const OTHER_PARTNERS =
   "These changes may affect other accounts. Afterwards, apply the trunks to all partners on the Trunks page.";
 
 export const strandedText = ({ stranded }) => stranded.map(({ text }) => `${text}.`).join(" ");
+
+const receiversText = ({ new_partners: partners = {} }) =>
+  Object.keys(partners).map(displayName).join(" and ") || "another partner";
+
+const worthText = ({ withdrawn_amounts: amounts = {} }) =>
+  Object.entries(amounts)
+    .map(([currency, amount], index) => ` ${index ? "and" : "worth"} ${money(amount, currency)}`)
+    .join("");
+
+/** Return the sums by key of one field of some results. */
+function addUp(results, name) {
+  const sums = {};
+  for (const [key, value] of results.flatMap((result) => Object.entries(result[name] ?? {})))
+    sums[key] = (Number(sums[key] ?? 0) + Number(value)).toFixed(AMOUNT_PLACES);
+  return sums;
+}
 
 /** Return what applying the trunks does, such as "adds 3 calls"; empty if it changes nothing. */
 export const changesText = (counts) =>
@@ -25,10 +42,10 @@ export const changesText = (counts) =>
     counts.repriced && `corrects the product or number of ${f.plural(counts.repriced, "call")}`,
     counts.restored && `restores ${f.plural(counts.restored, "withdrawn call")}`,
     counts.withdrawn &&
-      `withdraws ${f.plural(counts.withdrawn, "call")}, passing ${f.count(counts.passed_on)} on to another partner`,
+      `withdraws ${f.plural(counts.withdrawn, "call")}${worthText(counts)}, passing ${f.count(counts.passed_on)} on to ${receiversText(counts)}`,
     !counts.withdrawn &&
       counts.passed_on &&
-      `passes the other side of ${f.plural(counts.passed_on, "call")} on to another partner`,
+      `passes the other side of ${f.plural(counts.passed_on, "call")} on to ${receiversText(counts)}`,
   ]
     .filter(Boolean)
     .join(" and ");
@@ -36,6 +53,8 @@ export const changesText = (counts) =>
 const sumOf = (results) => ({
   ...Object.fromEntries(COUNTS.map((name) => [name, results.reduce((sum, result) => sum + result[name], 0)])),
   stranded: results.flatMap((result) => result.stranded),
+  new_partners: addUp(results, "new_partners"),
+  withdrawn_amounts: addUp(results, "withdrawn_amounts"),
 });
 
 /** Return, for each chain of a partner, the parts of months between two days in which its account has calls. */

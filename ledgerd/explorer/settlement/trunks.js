@@ -8,7 +8,7 @@ import { displayName } from "../lib/service_menu.js";
 import { earlierCallsForm } from "./earlier_calls.js";
 import { readOnlyNote } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { capitalised, tag } from "./parts.js";
+import { capitalised, tag, utcMinute } from "./parts.js";
 import { proposalName } from "./reconciliation.js";
 import { errorText, requestSettlement } from "./settlement_api.js";
 import { trunkChoices } from "../trunks/trunk_choices.js";
@@ -110,7 +110,7 @@ export async function mountTrunks(page, { path, own, partners, mayEdit, unshared
       const isBilled = partner !== own;
       const warnings = [isBilled && unpricedBanner(effect, partner), Date.parse(since) < Date.now() && backdated];
       return onChanged(
-        `Transferred ${name}${isBilled ? ` to ${displayName(partner)}` : ""}. ${effectText(effect, partner)}`.trim(),
+        `Transferred ${name}${isBilled ? ` to ${displayName(partner)}` : ""} from ${utcMinute(Date.parse(since))}. ${effectText(effect, partner)}`.trim(),
         warnings.some(Boolean) ? h("div", null, warnings.filter(Boolean)) : null,
       );
     };

@@ -3,7 +3,7 @@
 import { emptyCell } from "../lib/components.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
-import { FIRST_ROWS, listing, showAllButton, tag } from "../settlement/parts.js";
+import { FIRST_ROWS, listing, showAllButton, tag, utcMinute } from "../settlement/parts.js";
 import { formatName } from "./trunk_form.js";
 
 export const ADDRESS = "address";
@@ -115,7 +115,11 @@ const secondLine = (...parts) =>
 /** @param {Entry} entry */
 const trunkCell = ({ name, trunk }) => [
   h("code", null, conditionsOf(trunk) || "any address"),
-  secondLine(name, trunk.since && `since ${trunk.since}`, trunk.until && `until ${trunk.until}`),
+  secondLine(
+    name,
+    trunk.since && `since ${utcMinute(Date.parse(trunk.since))}`,
+    trunk.until && `until ${utcMinute(Date.parse(trunk.until))}`,
+  ),
 ];
 
 /** @param {Entry} entry @param {string} own */

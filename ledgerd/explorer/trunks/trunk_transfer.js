@@ -15,11 +15,13 @@ const amountsText = (amounts) =>
     .map(([currency, amount]) => money(amount, currency))
     .join(" and ");
 
-/** Return what the latest calls of a trunk cost before its transfer, and what they would cost now. */
-export function effectText({ calls, former_amounts: before, amounts }, partner) {
-  if (!calls || !amountsText(before)) return "";
-  const after = amountsText(amounts) ? `, and would cost ${amountsText(amounts)} with ${displayName(partner)}` : "";
-  return `Its latest ${f.plural(calls, "answered call")} cost ${amountsText(before)}${after}.`;
+/** Return which recorded calls a transfer concerns, and what they cost with the former and the new partner. */
+export function effectText({ moving: { calls, former_amounts: before, amounts, is_complete: isComplete } }, partner) {
+  if (!calls) return isComplete ? "No recorded call moves." : "";
+  const counted = `${isComplete ? "" : "at least "}${f.plural(calls, "answered call")}`;
+  const cost = amountsText(before) && `, now billed at ${amountsText(before)}`;
+  const after = amountsText(amounts) && `, and at ${amountsText(amounts)} with ${displayName(partner)}`;
+  return `Applying the trunks to earlier calls moves ${counted}${cost}${after}.`;
 }
 
 /** Return a warning if the new partner has no rates for a transferred trunk's calls. */

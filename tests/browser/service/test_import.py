@@ -1,5 +1,6 @@
 """An analyst imports a year of calls, corrects their partner, and deals with rejected CDRs."""
 
+import re
 from datetime import date, timedelta
 
 import pytest
@@ -61,7 +62,9 @@ async def test_file_is_imported_and_moved_to_another_partner(alpha, page, faults
     await page.keyboard.type("Wrong supplier")
     await page.get_by_label("First day").fill(str(day(200)))
     await page.get_by_role("button", name="Review the changes").click()
-    await expect(page.get_by_role("dialog")).to_contain_text("withdraws 3 calls, passing 3 on")
+    await expect(page.get_by_role("dialog")).to_contain_text(
+        re.compile(r"withdraws 3 calls worth [\d.]+\sEUR, passing 3 on to gamma")
+    )
     await page.get_by_role("button", name="Apply the trunks").click()
     await expect(page.get_by_role("main")).to_contain_text("The trunks were applied")
     until_equal(lambda: [alpha.owed_to(name) for name in ADDRESSES], [1, COST - 1])

@@ -77,7 +77,7 @@ async def test_an_assigned_field_is_counted_once_edited_and_transferred(alpha, p
     await page.get_by_label("From (UTC)").fill(f"{day(-1)} 00:00")
     await page.get_by_role("button", name="Transfer", exact=True).click()
     notice = page.get_by_role("status").filter(has_text="Transferred")
-    await expect(notice).to_contain_text("to Gamma Ltd. Its latest 8 answered calls cost 8.00")
+    await expect(notice).to_contain_text(f"to Gamma Ltd from {day(-1)} 00:00 UTC. No recorded call moves.")
     await expect(notice).to_contain_text("Gamma Ltd has no rate deck")
 
     alpha.request("PUT", "/v1/trunks/beta", {"trunks": [{"field": "route", "value": "b*", "direction": "outgoing"}]})
@@ -103,7 +103,7 @@ async def test_an_import_survives_a_cut_and_its_rejected_rows_are_shown(alpha, p
     await page.route("**/v1/uploads/*", lambda route: route.abort(), times=2)
     await form.get_by_role("button", name="Import", exact=True).click()
     await expect(form).to_contain_text("Waiting for the connection")
-    await expect(form).to_contain_text("The file was imported")
+    await expect(form).to_contain_text("The file has no new calls")
     faults[:] = [fault for fault in faults if "ERR_FAILED" not in fault]
     await page.goto(alpha.carrier.api_url)
     await expect(page.get_by_role("link", name="Show rows")).to_be_visible()

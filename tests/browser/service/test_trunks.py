@@ -55,7 +55,7 @@ async def test_unknown_address_is_assigned_in_its_row_and_trunks_are_changed(alp
     await transfer.get_by_label("New partner").select_option("beta")
     await transfer.get_by_label("From (UTC)").fill(f"{call_noon().date()}T23:00")
     await transfer.get_by_role("button", name="Transfer").click()
-    await expect(trunks).to_contain_text(f"since {call_noon().date()}T23:00:00Z")
+    await expect(trunks).to_contain_text(f"since {call_noon().date()} 23:00 UTC")
     before = alpha.request("GET", "/v1/trunks")["declared"]["gamma"]
     await page.get_by_role("button", name="Edit gamma", exact=True).click()
     form = page.get_by_role("form", name="Edit gamma")

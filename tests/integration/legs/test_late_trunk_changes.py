@@ -12,6 +12,7 @@ import tomlkit
 
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.carrier.backoffice.trunks.moves import misrouted_calls, trunk_check
+from ledgerd.carrier.installation.activity import read_activity
 from ledgerd.carrier.service.carrier_service import CarrierService
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, DAY, MIDNIGHT_S, Carrier, amounts_of, deck, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
@@ -614,3 +615,20 @@ def test_trunks_that_change_while_the_intake_restarts_stay_in_use(alpha, monkeyp
     alpha.advance(5)
     alpha.deliver(CALLS, "live")
     assert alpha.close_day("beta", "oak") == {"beta": amounts_of(CALLS[:2])["beta"]} | amounts_of(CALLS[2:], OAK)
+
+
+def test_a_transfer_and_its_application_name_the_calls_the_amounts_and_the_partner(alpha):
+    alpha.deliver(CALLS, "live")
+    asked = {"trunk": "beta", "partner": "oak", "since": AFTER_TWO_CALLS}
+    moving = alpha.request("POST", "/v1/trunk-transfers", asked)["transfer"]["moving"]
+    amounts = amounts_of(CALLS[2:], CENTS_A_MINUTE | OAK)
+    before, after = (Decimal(moving[name]["EUR"]) for name in ("former_amounts", "amounts"))
+    assert (moving["calls"], before, after, moving["is_complete"]) == (2, amounts["beta"], amounts["oak"], True)
+    alpha.wait_until_idle()
+    reroute = {"partner": "beta", "period": str(DAY), "reason": "Sold"}
+    for is_preview in (True, False):
+        path = "/chains/beta-own/v1/settlement/corrections/reroute"
+        view = alpha.request("POST", path, reroute | {"is_preview": is_preview})
+        assert (view["new_partners"], Decimal(view["withdrawn_amounts"]["EUR"])) == ({"oak": 2}, amounts["beta"])
+    applied = [each.text for each in read_activity(alpha.carrier) if each.text.startswith("Applied")]
+    assert applied == ["Applied the trunks to 2 earlier calls, 2 passed on to oak: Sold"]

@@ -55,10 +55,10 @@ def read_held(router: Router) -> Iterator[tuple[SourceCall, frozenset[str]]]:
             yield call, routed.waits_for
 
 
-def read_recorded(router: Router, vault: Vault) -> Iterator[SourceCall]:
+def read_recorded(router: Router, vault: Vault, limit: int = RECORDED_CALLS) -> Iterator[SourceCall]:
     """Yield the latest calls in a chain's vault. Raises StoreError."""
     recovery = CdrRecovery(router.adapters, router.sorter)
-    for record in vault.records_before(None, RECORDED_CALLS):
+    for record in vault.records_before(None, limit):
         view = vault.private_view(record.record_key, record.number)
         if view is not None and not view.erased:
             recovered = recovery.recover(view.fields["raw"].value, lambda call: not call.is_sensitive)

@@ -26,16 +26,25 @@ from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
+from ledgerd.carrier.billing.legs.damaged_database import reading_errors
+from ledgerd.carrier.billing.legs.leg_table import LEGS
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.postings.views import ReroutingView, StrandedCalls
 from ledgerd.carrier.billing.statements.account_log import AccountLog
 from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
-from ledgerd.carrier.billing.sums.account_calls import read_calendar
+from ledgerd.carrier.billing.sums.account_calls import read_calendar, units_sql
 from ledgerd.carrier.billing.terms.correction_history import DIRECTIONS
 from ledgerd.carrier.billing.terms.partner_terms import Amendment, PartnerTerms
-from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import RELEASED_CALLS_MAX, Fate, Release, WithdrawnCall
+from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import (
+    RELEASED_CALLS_MAX,
+    TO_PARTNER,
+    Fate,
+    Release,
+    WithdrawnCall,
+)
 from ledgerd.carrier.mediation.router.route_corrections import RecordedCall, RouteQuery, RouteState
 from ledgerd.intake.vault.call_destinations import CALLS_MAX
+from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.remote import ApiFault, Client
 
@@ -79,6 +88,8 @@ class Rerouting:
     """The calls that get another product or number."""
     repriced: int = 0
     """How many of them keep their direction. A correction that confirms it has them priced again."""
+    withdrawn_amounts: dict[str, str] = field(default_factory=dict)
+    """By currency."""
 
     def compare(
         self,
@@ -163,6 +174,14 @@ def find_rerouting(
         what = f"the current trunks do not change any call with {partner}"
         hint = _describe("erased", found.erased, partner).text if found.erased else _IF_UNCHANGED
         raise ConfigError(what, where=format_period(days), hint=hint)
+    if found.withdrawn and isinstance(log, OwnAccountLog):
+        query = f"""SELECT currency, {units_sql("sum(price)")} FROM {LEGS} WHERE partner = ? AND start_ms >= ?
+            AND start_ms < ? AND price IS NOT NULL AND place IN (SELECT unnest(string_split(?, ' ')))
+            GROUP BY 1"""
+        places = " ".join(call.place for call in found.withdrawn)
+        with reading_errors():
+            rows = tables.fetch_rows(query, [partner, from_ms, until_ms, places])
+        found.withdrawn_amounts = {currency: format_total(units) for currency, units in rows}
     return found
 
 
@@ -257,9 +276,9 @@ def _take_steps(log: AccountLog, found: Rerouting, *, reason: str, actor: str) -
 
 def _release(
     log: AccountLog, found: Rerouting, *, is_preview: bool = True, reason: str = "", actor: str = ""
-) -> Counter[Fate]:
+) -> Counter[str]:
     """Ask the carrier's service to pass the withdrawn calls on; return their numbers by fate."""
-    fates = Counter[Fate]()
+    fates = Counter[str]()
     client = log.signer.clients[0]
     calls = found.withdrawn + found.turned + found.earlier
     for first in range(0, len(calls), RELEASED_CALLS_MAX):
@@ -275,7 +294,7 @@ def _release(
     return fates
 
 
-def _make_view(found: Rerouting, fates: Counter[Fate]) -> ReroutingView:
+def _make_view(found: Rerouting, fates: Counter[str]) -> ReroutingView:
     fates["erased"] += found.erased
     return ReroutingView(
         redirected=found.count(CorrectionKind.REDIRECT) - found.repriced,
@@ -286,6 +305,10 @@ def _make_view(found: Rerouting, fates: Counter[Fate]) -> ReroutingView:
         passed_on=fates["passed_on"],
         stranded=[_describe(fate, fates[fate], found.partner) for fate in _STRANDED if fates[fate]],
         corrections=[],
+        new_partners={
+            name.removeprefix(TO_PARTNER): calls for name, calls in fates.items() if name.startswith(TO_PARTNER)
+        },
+        withdrawn_amounts=found.withdrawn_amounts,
     )
 
 

@@ -375,6 +375,10 @@ class ReroutingView(msgspec.Struct, frozen=True):
     stranded: list[StrandedCalls]
     corrections: list[CorrectionView]
     """Empty for a preview."""
+    new_partners: dict[str, int] = {}
+    """How many calls each other partner gets."""
+    withdrawn_amounts: dict[str, str] = {}
+    """By currency, what the withdrawn calls cost so far. It is empty for an account on a shared chain."""
 
 
 class Account(msgspec.Struct, frozen=True):

@@ -25,6 +25,8 @@ Fate = Literal[
     "untraced",
 ]
 """``restored`` and ``untraced`` are of calls that were withdrawn earlier."""
+TO_PARTNER: Final = "to "
+"""With a partner's name, counts the calls that it gets, beside the numbers by fate."""
 Standing = Literal["leaves", "turns", "returns", "elsewhere"]
 """A record is being withdrawn, or is getting the other direction. Or it was withdrawn earlier, and its trunk is now
 this partner's or another carrier's."""

@@ -11,12 +11,14 @@ from contextlib import ExitStack
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.backoffice.trunks.moves.account_sides import AccountSides
 from ledgerd.carrier.backoffice.trunks.moves.passing_on import NewPartners
 from ledgerd.carrier.backoffice.trunks.moves.plan import MovePlan
 from ledgerd.carrier.billing.accounts.former_vaults import vaults_of
 from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
-from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import Fate, Release
+from ledgerd.carrier.installation.activity import ACTOR, record_activity
+from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import TO_PARTNER, Release
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
@@ -32,14 +34,19 @@ POLL_S: Final = 0.2
 
 async def release_calls(
     service: CarrierService, runner: ChainRunner, agent: ChainAgent, release: Release
-) -> Counter[Fate]:
-    """Open the moves of some calls, and count the calls by what becomes of them. Raises LedgerError."""
+) -> Counter[str]:
+    """Open the moves of some calls, and count the calls by their fate and their new partner. Raises LedgerError."""
     async with service.moves_lock:
         sides = await _search_accounts(service, release)
         async with service.paused_router() as router:
             finder, plan = await _plan_moves(service, router, runner, agent, release, sides)
+            receivers = Counter(
+                move.new_partner for move in plan.moves if move.new_partner not in {"", release.partner}
+            )
+            counts = Counter[str]({TO_PARTNER + partner: calls for partner, calls in receivers.items()})
+            counts.update(plan.fates.elements())
             if release.is_preview:
-                return plan.fates
+                return counts
             if plan.moves and runner.chain.is_carriers_own:
                 service.move_gate.close()
             await asyncio.to_thread(_store_plan, router, plan)
@@ -48,7 +55,13 @@ async def release_calls(
         await asyncio.to_thread(
             sides.correct, CorrectionKind.WITHDRAW, plan.taken_back, reason=release.reason, actor=release.actor
         )
-    return plan.fates
+    if changed := plan.fates.total() - plan.fates["unchanged"]:
+        passed_on = "".join(f", {calls:,} passed on to {partner}" for partner, calls in sorted(receivers.items()))
+        text = f"Applied the trunks to {format_count(changed, 'earlier call')}{passed_on}: {release.reason}"
+        # The request is the service's own, and this task has its own copy of the variable.
+        ACTOR.set(release.actor or ACTOR.get())
+        await asyncio.to_thread(record_activity, service.carrier, "trunks", text, release.partner)
+    return counts
 
 
 async def _plan_moves(
