@@ -36,6 +36,7 @@ from ledgerd.intake.cdr.call_routes import slip_with_times, talk_seconds
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.record_checks import future_end_ms
+from ledgerd.intake.cdr.rows.export_ids import IDENTICAL_ROW, as_separate_row
 from ledgerd.intake.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector, is_reduced
 
 STAGES: Final = ("intake", "building", "delivery", "spool")
@@ -205,7 +206,7 @@ class DeadLetterHandler:
         done = list[Retry]()
         for retry in map(self._with_corrected_times, retries):
             adapter = self._adapters.get(retry.kind)
-            document = retry.document
+            document = as_separate_row(retry.document) if retry.reason == IDENTICAL_ROW else retry.document
             fault = None
             if adapter is not None and not is_reduced(document):
                 one = validate_document(adapter, FoundDocument(document))

@@ -45,7 +45,7 @@ class BuiltRecord(msgspec.Struct, array_like=True, tag=3, gc=False):
     """The first problem with the call's data, such as a value that was left out, with the reason; empty if none."""
     flags: list[str]
     refusal: str = ""
-    """Says why the call is too old to be recorded; empty if it can be recorded. The document of a call that is too old
+    """Says that the call is too old, or an identical row; empty if it can be recorded. The document of such a call
     becomes a dead letter, unless the ledger already has the record."""
     onward: BuiltRecord | None = None
     """The second record of a transit call, for the partner that it went to."""

@@ -117,6 +117,8 @@ class Retry(NamedTuple):
     """The position of the dead letter in the file, which distinguishes it from a later one with the same document."""
     slip: bytes = b""
     is_corrected: bool = False
+    reason: str = ""
+    """Why it was rejected."""
 
 
 def letters_file(spool: Path) -> Path:
@@ -285,7 +287,8 @@ class DeadLetterQueue:
                 letter = self.get(id_)
                 mended = place.retry if place.retry.has_document else letter
                 slip = slip_for_corrected(letter.slip.encode(), letter.data, mended.data)
-                found.append(Retry(id_, letter.kind, mended.data, place.offset, slip, mended.data != letter.data))
+                is_corrected = mended.data != letter.data
+                found.append(Retry(id_, letter.kind, mended.data, place.offset, slip, is_corrected, letter.reason))
         return found
 
     def mark_retried(self, retries: Sequence[Retry], time_ms: int) -> None:

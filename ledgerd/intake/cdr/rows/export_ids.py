@@ -18,6 +18,9 @@ EXPORT_ID_FIELD: Final = "ledgerd_export"
 """The field of a row's document. It must not be the first one."""
 FILE_BITS: Final = 32
 """The lower bits of an export's number are a hash of the file, and the higher ones a hash of its column names."""
+IDENTICAL_ROW: Final = "the row repeats an earlier row of its file in every cell. Retry it only if it is a further call"
+"""Why an agent without a router does not record it."""
+_IDENTICAL: Final = '"is_identical":true'
 _LAYOUTS: Final = (1 << 15) - 1
 # Letters, so that no search for a telephone number can match them.
 _TO_LETTERS: Final = str.maketrans("0123456789", "ghijklmnop")
@@ -49,4 +52,9 @@ def without_export_id(raw: str) -> str:
 
 def is_identical_row(raw: str) -> bool:
     """Return whether a row's document has ``RowDetails.is_identical`` set. A cell's quotes would be escaped."""
-    return '"is_identical":true' in raw
+    return _IDENTICAL in raw
+
+
+def as_separate_row(document: bytes) -> bytes:
+    """Return an identical row's document once a person has said that it is a call."""
+    return document.replace(_IDENTICAL.encode(), b'"is_identical":false')

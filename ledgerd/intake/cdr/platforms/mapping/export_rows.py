@@ -130,7 +130,7 @@ def parse_export_row(raw: str) -> SourceCall:
 
 def as_read_earlier(call: SourceCall) -> SourceCall | None:
     """Return the call that release 1.9 read from the same row of an export; None unless that is another."""
-    if call.platform != EXPORT_PLATFORM or '"earlier_reading":"' not in call.raw:
+    if '"earlier_reading":"' not in call.raw:
         return None
     try:
         row = _decode(call.raw)
