@@ -42,6 +42,8 @@ class Guess(NamedTuple):
     """How to resolve a doubt that has no alternatives."""
     is_default: bool = False
     """The reading is likely enough that a stored deck's calls can be closed without an answer."""
+    prefixes: tuple[str, ...] = ()
+    """It concerns only the calls to these prefixes; empty if it may concern any."""
 
     def statement(self) -> Text:
         """Return the reading with its advice."""

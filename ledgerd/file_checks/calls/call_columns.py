@@ -114,7 +114,7 @@ CALL_COLUMNS: Final = ColumnVocabulary(
             callingstationid calling a anumber anum anr aparty apartynumber ani src cli clid cln from fromnumber
             fromphone origin originatingnumber originnumber source sourcenumber srcnumber callere164 srcusername
             rufnummer anrufer appelant origen anummer arufnummer ateilnehmer numeroa numeroappelant 主叫号码 主叫
-            вызывающийномер номера откого numeroorigen numerochiamante calledfrom subscriber subscribernumber
+            вызывающийномер номера откого numeroorigen numerochiamante calledfrom
         call_id: callid sipcallid callidentifier callidsip id callref callreference sessionid acctsessionid
             uniqueid globalcallid globalcallidcallid correlationid incomingcallid legid uuid
         status: sipcode sipstatus sipresponse sipresponsecode sipstatuscode statuscode responsecode releasecode

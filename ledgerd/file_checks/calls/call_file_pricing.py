@@ -315,7 +315,16 @@ class PricedFiles(Closable):
             reading = "the rates depend on the caller, but no call file contains caller numbers"
             advice = Text("specify the column with ", Setting("columns", key="caller"))
             guesses.append(Guess("callers", reading, advice=advice))
-        return [*guesses, *self.price_list.guesses, *find_doubts(self)]
+        return [*guesses, *filter(self._concerns_calls, self.price_list.guesses), *find_doubts(self)]
+
+    def _concerns_calls(self, guess: Guess) -> bool:
+        """Return whether a guess about the deck may change the price of a call in any file."""
+        if not guess.prefixes:
+            return True
+        is_concerned = (
+            f"talk_ms > 0 AND (is_national OR regexp_matches(number::VARCHAR, '^({'|'.join(guess.prefixes)})'))"
+        )
+        return any(self.first_row(f"SELECT count(*) FROM {side} WHERE {is_concerned}")[0] for side in self.sides)
 
     def _has_rate_change(self) -> bool:
         """Return whether a rate begins or ends during the calls, in any time zone."""

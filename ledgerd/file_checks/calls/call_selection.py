@@ -52,7 +52,7 @@ from ledgerd.base.tables.phone_numbers import CALLER_DIGITS
 from ledgerd.base.tables.sql import quote_sql
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, INBOUND_CONTEXT, OUTBOUND
 from ledgerd.file_checks.calls.column_roles import LABELS_MAX
-from ledgerd.file_checks.calls.direction_columns import VALUES_MAX, find_open_values
+from ledgerd.file_checks.calls.direction_columns import VALUES_MAX, find_open_values, is_class
 from ledgerd.file_checks.verdict.choices import Condition, parse_condition
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, OTHER_TRUNK
 
@@ -259,7 +259,7 @@ def inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str
             other = Alternative("they are inbound", {"where": tuple(f"{name}!={group.value}" for group in inbound)})
             reading = f"calls in {file.file} with the following {name} values are rated ({_list_groups(inbound)})"
             yield Guess(DIRECTION, reading, (other,), confirm=confirm)
-        elif "caller" not in file.columns and 1 < len(groups) <= DIRECTIONS_MAX and not _is_named(side, name, "trunk"):
+        elif "caller" not in file.columns and _may_be_directions(groups) and not _is_named(side, name, "trunk"):
             # A file with one number in each row has the other party there, whichever way the call went.
             only = (
                 Alternative(f"only {group.value} is outbound", {"where": (f"{name}={group.value}",)})
@@ -306,6 +306,11 @@ def _open_groups(side: CallTable, where: Sequence[str]) -> dict[str, str]:
     given = {normalize_column_name(parse_condition(text).column) for text in (*where, *side.file.choices.inbound)}
     names = {f"group_{place}": column.name for place, column in enumerate(side.groups)}
     return {group: name for group, name in names.items() if normalize_column_name(name) not in given}
+
+
+def _may_be_directions(groups: Sequence[_Group]) -> bool:
+    """Return whether there are a few values, and these do not only classify destinations, as ``mobile`` does."""
+    return 1 < len(groups) <= DIRECTIONS_MAX and not all(is_class(group.value) for group in groups)
 
 
 def _is_named(side: CallTable, name: str, *fields: str) -> bool:

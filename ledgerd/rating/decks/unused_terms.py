@@ -26,6 +26,7 @@ from ledgerd.rating.decks.deck_columns import (
 )
 from ledgerd.rating.decks.deck_guesses import DECK_COLUMN
 from ledgerd.rating.decks.deck_questions import note_key, note_question
+from ledgerd.rating.decks.destination_names import country_codes_of, parse_destination_name
 from ledgerd.rating.decks.increments import (
     find_stated_increments,
     find_stated_rounding,
@@ -94,6 +95,13 @@ _TERM_WORDS: Final = re.compile(
 _EXCLUDING_TAX: Final = re.compile(r"\b(?:ex\w*|before|without|net of|zzgl|ohne|hors) (?:vat|tax|gst|mwst|ust|tva)\b")
 _BARE_INCREMENT: Final = re.compile(r"(?:^|[,(] ?)[0-9]{1,3} ?[/+] ?[0-9]{1,2}(?:$|[,)])")
 _NOT_BILLING: Final = re.compile(r"\b(?:acd|pdd|aloc|average|time-?out|ring\w*|old|previous\w*|was)\b", re.IGNORECASE)
+_PRICING_WORDS: Final = re.compile(
+    r"\b(?:please|note|calls?|to|the|is|are|will|be|costs?|charged|billed|priced?|rated?|at|an?|of|for|has|have|per|"
+    r"min(?:ute)?s?|euros?|cents?|(?:us )?dollars?|surcharge|connection|fee|mobiles?|fixed|numbers?|destinations?)\b|"
+    r"[0-9.,]*[0-9]",
+    re.IGNORECASE,
+)
+"""The words with which a note gives a price for a destination."""
 _MEANINGS: Final = {
     "fee": {"fee": "they are a connection fee"},
     "grace": {"included": "they are deducted from every call", "grace": "they are a grace period"},
@@ -160,8 +168,9 @@ class UnusedTerms:
                 stated.record(text, "not applied")
                 if field not in self._given and note_key(text) not in self._confirmed:
                     quoted = f'"{text[:160]}" {where}'.rstrip()
-                    doubts[text] = note_question(f"{self._file} contains the note {quoted}, which is not applied", text)
-            if len(doubts) == QUOTED_MAX:
+                    question = note_question(f"{self._file} contains the note {quoted}, which is not applied", text)
+                    doubts[text] = question._replace(prefixes=_priced_countries(text))
+            if sum(not doubt.prefixes for doubt in doubts.values()) == QUOTED_MAX:
                 break
         return list(doubts.values())
 
@@ -290,6 +299,15 @@ class UnusedTerms:
             for value in set(own or ()) - _seconds_in(row[at] for at in applied)
         }
         return is_usual and max(others, default=0) >= (2 if is_unnamed(name) else NAMED_SECONDS_MIN)
+
+
+def _priced_countries(sentence: str) -> tuple[str, ...]:
+    """Return the calling codes of the countries that a sentence prices; none if any of its words may say more."""
+    text = _PRICING_WORDS.sub(" ", CURRENCY.sub(" ", sentence))
+    names = [name for name in re.split(r"[,;:&/]|\band\b", text) if re.search(r"[^\W\d]", name)]
+    if not all(parsed.countries and not parsed.words for parsed in map(parse_destination_name, names)):
+        return ()
+    return tuple(code for name in names for code in country_codes_of(name))
 
 
 def _seconds_in(cells: Iterable[str | None]) -> set[int]:

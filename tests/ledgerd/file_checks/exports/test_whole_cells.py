@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from ledger.errors import InputError
+from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.verdict.choices import Choices
 from tests.ledgerd.file_checks.exports.kit import write
@@ -131,3 +132,21 @@ def test_ringing_is_subtracted_only_on_evidence(talks, is_included, choices, dou
     rows = ringing_rows(talks, has_end=False, is_included=is_included)
     calls, found = read(tmp_path, rows, **choices)
     assert ([talk for _, _, talk in calls], found) == ([row["Duration"] for row in rows], doubts)
+
+
+def test_a_class_of_destinations_is_no_direction_even_without_a_known_caller(tmp_path):
+    rows = [
+        {"Subscriber": "+33199001234", "Destination": f"+44207946{at:04}", "Class": ("landline", "mobile")[at % 2]}
+        | {"Start Time": f"{start:%F %T}", "Billsec": 75}
+        for at, start in enumerate(STARTS)
+    ]
+    with ExportFile(write(tmp_path / "calls.csv", rows), Choices(timezone="UTC")) as export:
+        assert "direction" not in [guess.subject for guess in export.guesses()]
+
+
+@pytest.mark.parametrize(("country", "is_doubted"), [("Cuba", False), ("France", True)])
+def test_a_note_below_the_deck_is_doubted_only_if_its_destination_was_called(country, is_doubted, tmp_path):
+    (deck := tmp_path / "deck.csv").write_text(f"Prefix,Rate (EUR)\n33,0.01\n\nCalls to {country} cost 0.85 EUR\n")
+    calls = write(tmp_path / "calls.csv", [{"Answer": f"{FIRST:%F %T}", "Billsec": 75, "Called": "+33199001234"}])
+    with PricedFiles({"ours": calls}, deck, Choices()) as files:
+        assert any(country in guess.reading for guess in files.guesses()) == is_doubted

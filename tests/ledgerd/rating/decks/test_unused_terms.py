@@ -127,3 +127,17 @@ def test_a_term_elsewhere_in_a_workbook_is_quoted_until_it_is_confirmed(other_sh
 def test_other_sheets_without_new_terms_raise_no_doubt(tmp_path):
     other = "Destination,Old,New,Change\nUK,0.02,0.01,-50%\nMexico is billed 30/6\nPayment within 30 days"
     assert workbook_doubts(tmp_path, other, "Checked on 1/6/2026") == ()
+
+
+@pytest.mark.parametrize(
+    ("note", "prefixes"),
+    [
+        ("Calls to Cuba cost 0.85 EUR per minute", ("53",)),
+        ("Cuba and Tonga: connection fee of EUR 0.05", ("53", "676")),
+        ("Calls to Cuba and to satellites cost 0.85 EUR per minute", ()),
+        ("All calls except to Cuba have a fee of 0.05 EUR", ()),
+        ("Calls from Cuba have a surcharge of 0.05 EUR", ()),
+    ],
+)
+def test_a_note_that_only_prices_some_countries_concerns_only_their_calls(note, prefixes, tmp_path):
+    assert [doubt.prefixes for doubt in doubts(tmp_path, f"{DECK}\n{note}\n") if note in doubt.reading] == [prefixes]
