@@ -586,6 +586,16 @@ CREATE TABLE separate_call (
     decided_ms INTEGER
 ) WITHOUT ROWID;
 
+CREATE TABLE server_pair (
+    setup_ms INTEGER,
+    seconds INTEGER,
+    partner TEXT,
+    source TEXT,
+    servers BLOB,
+    file INTEGER,
+    PRIMARY KEY (setup_ms, seconds, partner, source)
+) WITHOUT ROWID;
+
 CREATE TABLE shared_call_ids (
     layout INTEGER,
     other INTEGER,

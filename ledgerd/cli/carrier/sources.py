@@ -32,7 +32,7 @@ from ledgerd.remote import Client
 from ledgerd.setup.node_directory import NodeDirectory
 
 POLL_S: Final = 0.5
-OUTCOME_POLLS: Final = 10
+OUTCOME_POLLS: Final = 20
 """How often an import asks what became of its rows, before it leaves that to the list of sources."""
 _COUNTS: Final = ("read", "recorded", "repeated", "rejected", "held", "skipped", "other")
 
@@ -216,7 +216,9 @@ def _read_new_rows(home: Path | None, report: dict[str, Any], earlier_files: lis
 
     for _ in range(OUTCOME_POLLS):
         rows = rows_in(connect(home).get("/v1/sources")["files"]) - rows_in(earlier_files)
-        if rows["read"] - rows["skipped"] >= report["calls"] - report["reread"]:
+        # Calls are also held for a moment while a new trunk takes effect.
+        is_settled = not rows["held"] or "" in report["by_partner"]
+        if is_settled and rows["read"] - rows["skipped"] >= report["calls"] - report["reread"]:
             break
         time.sleep(POLL_S)
     return rows

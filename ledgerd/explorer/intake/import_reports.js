@@ -20,6 +20,8 @@ const FILE_COLUMNS = [
   ["Action"],
 ];
 const NAMED_FILES = 3;
+/** Calls are held for a moment while a new trunk takes effect. */
+const SETTLING_MS = 10_000;
 
 export const warning = (text) => (text ? h("p", { class: "banner warn" }, text) : null);
 
@@ -33,7 +35,7 @@ const rereadText = ({ reread }, request) =>
 
 const overlapText = ({ platform, calls, reread, repeated, already_received: received }) =>
   received && !platform && reread + repeated < calls
-    ? "The service already has answered calls from these days. Any that this file repeats are billed once, provided that its time zone " +
+    ? "The service already has answered calls from these hours. Any that this file repeats are billed once, provided that its time zone " +
       "is right. Check the times of the first calls."
     : "";
 
@@ -86,7 +88,7 @@ export function warnings(/** @type {CallFile[]} */ files) {
 }
 
 const hasNoNewCalls = ({ report, request }) =>
-  report.reread > 0 && report.reread >= report.calls && !request.includes_reread;
+  report.calls > 0 && report.repeated + (request.includes_reread ? 0 : report.reread) >= report.calls;
 
 /** Return how many of some files were imported, and the next step; null if none was. */
 export function importSummary(/** @type {CallFile[]} */ files) {
@@ -118,12 +120,13 @@ export const rowOutcomes = (/** @type {CallFile} */ file) =>
 /** Say for each imported file which of its rows have not reached an account. */
 export function showRowOutcomes(previews, files) {
   for (const place of previews.querySelectorAll("[data-file]")) {
-    const { held, rejected } = files.find((file) => file.id === place.dataset.file)?.rows ?? {};
+    const listed = files.find((file) => file.id === place.dataset.file);
+    const { held, rejected } = listed?.rows ?? {};
     const remark = (text, action) =>
       h("p", { class: place.closest("td") ? "note" : "banner warn" }, text, h("a", { href: "#/" }, action));
     update(
       place,
-      held
+      held && Date.now() - listed.changed_ms > SETTLING_MS
         ? remark(
             `Held until their trunk, partner or rates are set up: ${f.plural(held, "row")}. `,
             "See what is missing",

@@ -101,7 +101,7 @@ function taskFor(group, file, onChanged) {
       "span",
       { class: "buttons", "data-cause": cause, "data-cdrs": cdrs, "data-last": lastMs, "data-file": file?.id },
       file?.id && !group.may_be_duplicates
-        ? h("a", { class: "button", href: viewUrl("rejected", { cause, file: file.id }) }, "Show rows")
+        ? h("a", { class: "button", href: viewUrl("rejected", { file: file.id }) }, "Show rows")
         : null,
       onChanged ? actionsFor(group).map(button) : null,
     ),

@@ -1,4 +1,4 @@
-// Lists the rejected CDRs of a cause and a file, each with its row and its bad value.
+// Lists the rejected CDRs of a file or a cause, each with its row and its bad value.
 
 import { fetchFile, fetchJson, queryString } from "../lib/api.js";
 import { downloadButton, pageHeading } from "../lib/components.js";

@@ -243,7 +243,8 @@ function fileList(files, { mayEdit, refresh }) {
     undoButton({
       subject: `the import of ${file.name || file.id}`,
       effect:
-        "Its calls are withdrawn, and its held and rejected rows are dropped. Closed periods get an adjustment, and partners that " +
+        "Its calls are withdrawn, except those that another file has in the same form, and its held and rejected rows are dropped. " +
+        "If a platform has sent some of them too, you are asked to send those again. Closed periods get an adjustment, and partners that " +
         "run ledgerd get a correction. You can then import the file again with other settings.",
       fields: reasonField,
       undo: ({ reason }) => fetchJson(`${PATH}/files/${file.id}/undo`, { body: { reason } }),

@@ -104,11 +104,11 @@ class ImportReport(msgspec.Struct, kw_only=True, tag=True):
     """Calls by the present trunks; an empty name stands for unassigned ones."""
     sample: list[SampleCall] = []
     already_received: int = 0
-    """The answered calls of the same days that the service had received before."""
+    """The answered calls of the same hours that the service had received before."""
     reread: int = 0
     """The calls that an earlier import read differently. They are skipped without `includes_reread`."""
     repeated: int = 0
-    """In a preview, the rows of a table that an earlier import read as the same calls."""
+    """The rows of a table that an earlier import read as the same calls."""
 
     @property
     def begin_ms(self) -> int:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing
 from functools import partial
 from itertools import compress
@@ -18,7 +18,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import FieldError
-from ledger.util.time_units import DAY_MS
+from ledger.util.time_units import HOUR_MS
 from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.base.runtime.clock import now_ms
@@ -41,9 +41,12 @@ from ledgerd.carrier.backoffice.imports.running_imports import IMPORTS
 from ledgerd.carrier.backoffice.imports.saved_zones import SavedZones
 from ledgerd.carrier.backoffice.imports.source_profiles import read_source_profiles, save_source_profile
 from ledgerd.carrier.installation.activity import record_activity
+from ledgerd.carrier.mediation.routed_calls.manifests import RowSource
 from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.router.step_size import READ_DOCUMENTS
+from ledgerd.carrier.mediation.sources.file_log import corrections_decision
+from ledgerd.carrier.mediation.sources.source_counts import source_name
 from ledgerd.carrier.mediation.trunks.trunks_file import declare_trunk
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input
@@ -52,7 +55,6 @@ from ledgerd.carrier.service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOA
 from ledgerd.carrier.service.uploads.uploaded_files import UploadedFile, UploadState
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.open_checks import choose_file_name
-from ledgerd.intake.agent.call_counts import RECEIVED, read_call_counts
 from ledgerd.intake.cdr.platforms.base import FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import decode_call
 from ledgerd.intake.cdr.redundant_figures import WINDOW_CALLS
@@ -109,8 +111,7 @@ async def import_file(
                 if isinstance(message, Batch):
                     batch, count = await _check_reread(service, message, job.request)
                     reread += count
-                    if job.request.is_preview:
-                        repeated += await _count_repeated(service, message)
+                    repeated += await _count_repeated(service, message)
                     if progress is not None:
                         await _note_corrections(service, batch, rejections)
                         await progress.store(message, batch, partial(_store, service), file.state.progress)
@@ -135,18 +136,38 @@ async def import_file(
                     await asyncio.to_thread(save_source_profile, service.carrier, job, report)
     report.reread = reread
     report.repeated = repeated
-    if stored:
+    if stored and progress is not None:
         # Only now are all noted rows in the spool.
         await asyncio.to_thread(rejections.settle)
-        text = f"Imported {format_count(stored, 'CDR')} from a file"
+        await service.read_router(partial(_note_source_of_corrections, progress.run.file, rejections.corrected_files))
+        text = f"Imported {format_count(stored, 'CDR')} from {progress.run.name or 'a file'}"
         await asyncio.to_thread(record_activity, service.carrier, "books", text, job.request.partner or "")
         if report.refusal:
             report.refusal += f" The import stopped after {format_count(stored, 'CDR')}."
-    else:
-        days = report.first_ms // DAY_MS, report.last_ms // DAY_MS
-        counts = await service.read_router(lambda router: read_call_counts(router.vault, *days))
-        report.already_received = sum(count.calls for count in counts if count.outcome == RECEIVED)
+    elif report.calls > rejections.count:
+        # A smaller file probably corrects the rejected rows, which belong to hours that have calls.
+        report.already_received = await service.read_router(partial(_count_received, report))
     return report
+
+
+def _count_received(report: ImportReport, router: Router) -> int:
+    """Return the answered calls that the service has in the hours of a file."""
+    hours = range(report.first_ms // HOUR_MS, report.last_ms // HOUR_MS + 1)
+    by_source = router.store.sources.counts.read_hours(now_ms()).values()
+    received = [
+        (hour, count.calls) for own in by_source for hour, count in own.items() if count.calls and hour in hours
+    ]
+    # The file before may end in its first hour, or the next one begin in its last.
+    only_adjoins = len(hours) > 1 and {hour for hour, _ in received} in ({hours[0]}, {hours[-1]})
+    return 0 if only_adjoins else sum(calls for _, calls in received)
+
+
+def _note_source_of_corrections(file: int, corrected: Collection[int], router: Router) -> None:
+    """Note that a file with other columns is no further feed, but corrects the rejected rows of some files."""
+    source, *others = (source_name(RowSource(0, number)) for number in (file, *corrected))
+    is_new = all(each.number == file or each.source != source for each in router.store.sources.files.files().values())
+    if others and source not in others and is_new:
+        router.store.sources.files.ignore([corrections_decision(source)])
 
 
 async def _read_file(

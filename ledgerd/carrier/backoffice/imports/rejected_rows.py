@@ -101,6 +101,17 @@ class OpenRejections:
     def __bool__(self) -> bool:
         return bool(self._by_trait)
 
+    @property
+    def count(self) -> int:
+        """The number of rejected rows."""
+        return len({row.letter_id for rows in self._by_trait.values() for row in rows})
+
+    @property
+    def corrected_files(self) -> set[int]:
+        """The files whose rows the noted ones correct, if they do nothing else."""
+        is_only_corrections = not (self._has_known_rows or self._has_other_rows)
+        return {row.file for row in self._matched.values()} if is_only_corrections else set()
+
     def note_call(self, call: SourceCall, *, is_new: bool) -> None:
         """Note a readable row that has been stored. is_new: no earlier file had it."""
         file = export_number(call.raw)

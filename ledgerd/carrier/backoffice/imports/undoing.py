@@ -1,6 +1,7 @@
 """Undoes imports in the background, in steps that can each be repeated, so that an undo continues after a crash.
 
-1. ``asked``: the file's rows that still wait anywhere are dropped, and the others reach their accounts. One commit then
+1. ``asked``: the file's rows that still wait anywhere are dropped, and the others reach their accounts. The calls that
+   another export has in the same form pass to that file. One commit then
    lists its records, makes the router forget its calls, and opens a task for each call that another source had too.
 2. ``released``: the listed records are withdrawn, and the CDRs that were doubtful because of them are retried.
 
@@ -82,9 +83,9 @@ class Undoer:
     async def begin(self, number: int, *, reason: str, actor: str) -> None:
         """Note that a file is to be undone, unless it is being undone. Raises LedgerError."""
         self.refusals.pop(number, None)
-        if await self._service.read_router(partial(_note_undo, number, reason, actor)):
+        if name := await self._service.read_router(partial(_note_undo, number, reason, actor)):
             self._due.set()
-            text = f"Began to undo the import {format_file_id(number)}: {reason}"
+            text = f"Began to undo the import {name}: {reason}"
             await asyncio.to_thread(record_activity, self._service.carrier, "books", text)
 
     async def _run(self) -> None:
@@ -112,7 +113,8 @@ class Undoer:
         return True
 
 
-def _note_undo(number: int, reason: str, actor: str, router: Router) -> bool:
+def _note_undo(number: int, reason: str, actor: str, router: Router) -> str:
+    """Return the ID and the name of the file; empty if it is being undone already."""
     sources = router.store.sources
     file = sources.files.files().get(number)
     rows = sources.counts.read_rows(number)
@@ -120,14 +122,14 @@ def _note_undo(number: int, reason: str, actor: str, router: Router) -> bool:
         raise NotFound("no such import", where="file_id", actual=format_file_id(number))
     file = file or SourceFile(number=number, source=rows[0].source, changed_ms=0)
     if file.is_undoing:
-        return False
+        return ""
     if file.undo is not None and not rows:
         raise FieldError("this import is already undone", where="file_id", actual=format_file_id(number))
     _, calls, seconds = sources.counts.count_calls(number)
     sources.files.save(
         replace(file, changed_ms=now_ms(), undo=Undo(reason=reason, actor=actor, calls=calls, seconds=seconds))
     )
-    return True
+    return f"{format_file_id(number)} ({file.name})" if file.name else format_file_id(number)
 
 
 def _change_undo(number: int, undo: Undo | None, router: Router) -> None:
@@ -159,6 +161,8 @@ class _UndoSteps:
         # A change of trunks must not pass one of the calls on meanwhile.
         async with service.moves_lock:
             if self._undo.step == "asked":
+                async with service.paused_router() as router:
+                    await asyncio.to_thread(self._release_in(router).hand_over)
                 await asyncio.to_thread(self._list_records, service.router, dict(service.chains))
                 async with service.paused_router() as router:
                     await asyncio.to_thread(self._release, router)

@@ -1,7 +1,7 @@
 """Finds the days on which a source reports a partner's calls twice, as both sides of a B2BUA do.
 
-It does so if a fifth of the partner's answered calls of the day, and at least 20, come in pairs. The calls of a pair
-have equal hashes of their numbers, starts within 2 s and durations within 1 s.
+It does so if a fifth of the partner's answered calls of a day or a period, and at least 20, come in pairs. The calls of
+a pair have equal hashes of their numbers, starts within 2 s and durations within 1 s.
 
 Those hashes are equal only within a slot of four minutes. So the counts are stored by slot, and a slot's calls are read
 again only after they have changed.
@@ -50,10 +50,8 @@ _WITH_EQUAL_NUMBERS: Final = f"""SELECT json_group_array(
         GROUP BY 1 HAVING count(*) > 1)"""  # noqa: S608 - constants
 """The result is one value, because a thread has to wait for the interpreter after each row that it fetches."""
 _UNCOUNTED: Final = "SELECT slot FROM uncounted_slot WHERE slot >= ? AND slot < ?"
-_PAIRED: Final = f"""SELECT day, partner, sum(pairs), sum(seconds) FROM slot_pairs
-    WHERE slot >= ? AND slot < ? AND day = ? GROUP BY partner
-    HAVING 2 * sum(pairs) >= {CALLS_MIN} AND {ONE_IN} * 2 * sum(pairs) >= sum(answered)
-    ORDER BY partner"""  # noqa: S608 - constants
+_PAIRED: Final = """SELECT day, partner, sum(pairs), sum(seconds), sum(answered) FROM slot_pairs
+    WHERE slot >= ? AND slot < ? AND day = ? GROUP BY partner ORDER BY partner"""
 
 
 class _Row(msgspec.Struct, array_like=True, gc=False):
@@ -91,12 +89,22 @@ class PairedDay(NamedTuple):
     """Those of the second call of each pair."""
 
 
+class _CountedDay(NamedTuple):
+    paired: PairedDay
+    answered: int
+
+
+def _has_too_many_pairs(days: Collection[_CountedDay]) -> bool:
+    paired_calls = 2 * sum(day.paired.pairs for day in days)
+    return paired_calls >= CALLS_MIN and ONE_IN * paired_calls >= sum(day.answered for day in days)
+
+
 class PairedCalls:
     """Counts pairs, and judges each day on demand. Methods block, and raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
-        self._judged: dict[int, list[PairedDay]] = {}
+        self._judged: dict[int, list[_CountedDay]] = {}
 
     def forget(self, db: sqlite3.Connection, slots: Collection[int]) -> None:
         """Note that the calls of some slots are changing, in the open transaction of ``db``."""
@@ -110,12 +118,17 @@ class PairedCalls:
         return day in self._judged
 
     def find(self, days: Iterable[int]) -> Iterator[PairedDay]:
-        """Yield those of some days on which a partner has too many pairs."""
-        for day in days:
-            paired = self._judged.get(day)
-            yield from self._judge(day) if paired is None else paired
+        """Yield the days on which a partner has too many pairs, or has any if all the days together have too many."""
+        counted = [each for day in days for each in self._judged.get(day) or self._judge(day)]
+        by_partner = defaultdict[str, list[_CountedDay]](list)
+        for each in counted:
+            by_partner[each.paired.partner].append(each)
+        throughout = {partner for partner, own in by_partner.items() if _has_too_many_pairs(own)}
+        for each in counted:
+            if each.paired.pairs and (each.paired.partner in throughout or _has_too_many_pairs([each])):
+                yield each.paired
 
-    def _judge(self, day: int) -> list[PairedDay]:
+    def _judge(self, day: int) -> list[_CountedDay]:
         slots = range((day * DAY_MS) >> NUMBER_SLOT_BITS, (((day + 1) * DAY_MS - 1) >> NUMBER_SLOT_BITS) + 1)
         # Each slot is counted at most once, so this ends even while calls keep arriving.
         remaining = slots
@@ -123,7 +136,8 @@ class PairedCalls:
             time.sleep(PAUSE_S)
         # The connection is not lent during a transaction, so nothing is kept that is older than the last ``forget``.
         with self._vault.read_connection() as db:
-            paired = list(map(PairedDay._make, db.execute(_PAIRED, (slots.start, slots.stop, day))))
+            rows = db.execute(_PAIRED, (slots.start, slots.stop, day))
+            paired = [_CountedDay(PairedDay(*pairs), answered) for *pairs, answered in rows]
             if not db.execute(_UNCOUNTED, (slots.start, slots.stop)).fetchall():
                 self._judged[day] = paired
         return paired

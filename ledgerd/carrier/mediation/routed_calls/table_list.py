@@ -334,6 +334,17 @@ TABLES: Final = (
         undo_by="file",
     ),
     Table(
+        "server_pair",
+        """(
+            setup_ms INTEGER, seconds INTEGER, partner TEXT, source TEXT,
+            servers BLOB,   -- a short keyed hash of the names of both
+            file INTEGER,
+            PRIMARY KEY (setup_ms, seconds, partner, source)
+        ) WITHOUT ROWID""",
+        expiry="setup_ms < :ms",
+        undo_by="file",
+    ),
+    Table(
         "file_row",
         """(
             digest BLOB, file INTEGER, kind INTEGER, import_day INTEGER,

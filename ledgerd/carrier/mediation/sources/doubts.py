@@ -115,7 +115,7 @@ class DoubtLog:
             for stored in accounts:
                 _replace_account(db, stored, ())
 
-    def accept(self, source: str, subject: DoubtSubject | Literal["record_numbers"]) -> None:
+    def accept(self, source: str, subject: DoubtSubject | Literal["record_numbers", "server_pairs"]) -> None:
         """End a doubt for all files of a source, including later ones."""
         with self._vault.transaction() as db:
             _accept(db, source, subject)

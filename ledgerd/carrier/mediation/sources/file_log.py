@@ -153,6 +153,11 @@ class SkippedRows(NamedTuple):
     seconds: int
 
 
+def corrections_decision(source: str) -> bytes:
+    """Return the name under which a source is noted that only corrects the rejected rows of others."""
+    return f"corrections/{source}".encode()
+
+
 def without_numbers(name: str) -> str:
     """Return a file's name for display. Its digits are masked, except in dates, if they may be a telephone number."""
     parts = NAME_DATE.split(name)

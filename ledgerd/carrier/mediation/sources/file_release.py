@@ -34,6 +34,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import (
     KEY_SLOT_BITS,
     NUMBER_SLOT_SHIFT,
     UNDONE,
+    Fingerprint,
     first_key_at,
 )
 from ledgerd.carrier.mediation.routed_calls.held_calls import READ_CALLS, HeldCalls
@@ -56,6 +57,8 @@ _UNMARKED: Final = f"{_COLLECT} (key, content) IN (SELECT key, content FROM {ONL
 _IS_RELEASED: Final = "(key, content) IN (SELECT key, content FROM released_cdr)"
 _COPIES: Final = f"""SELECT first, second, key, offset_ms, talk_ms, identity, outcome, content, trunks, origin
     FROM delivered_call WHERE key BETWEEN ? AND ? AND length(origin) > {SOURCE_BYTES} AND NOT {_IS_RELEASED}"""  # noqa: S608 - constants
+_ROW: Final = "(key, content, first, second) = (?2, ?3, ?4, ?5)"
+_SET_ORIGIN: Final = f"UPDATE delivered_call SET origin = ?1 WHERE {_ROW}"  # noqa: S608 - a constant
 _CLAIMS: Final = """SELECT talk_ms, doubt.* FROM doubtful_side AS doubt
     CROSS JOIN released_cdr AS call ON (call.key, call.content) = (earlier_key, earlier_content)"""
 _LISTED: Final = f"recorded_copy WHERE other_setup_ms IN (SELECT setup_ms FROM released_cdr) AND NOT {_IS_RELEASED}"  # noqa: S608 - a constant
@@ -122,6 +125,40 @@ class FileRelease:
         with self._vault.transaction() as db:
             marked = db.execute(_MARKED, values | {"is_marked": True}).rowcount if self._file >> FILE_BITS else 0
             return marked + db.execute(_UNMARKED, values | {"is_marked": False}).rowcount
+
+    def hand_over(self) -> None:
+        """Pass each listed call to another export that has it in the same form, while no step runs.
+
+        That file's row was dropped as a duplicate. It now takes the place of the listed one, whose records stay.
+        """
+        with self._vault.transaction() as db:
+            first_key, last_key = db.execute("SELECT min(key), max(key) FROM released_cdr").fetchone()
+            if first_key is None:
+                return
+            platforms = read_platforms(db)
+            reach = first_key_at(SHIFT_MS_MAX + HOUR_MS)
+            rows = db.execute(_COPIES, (first_key - reach, last_key + reach)).fetchall()
+            copies = [(first, second, unpack_sighting(tuple(columns), platforms)) for first, second, *columns in rows]
+            heirs = dict[CdrName, Sighting]()
+            for first, _, copy in copies:
+                name, *others = set(copy.originals.values())
+                is_whole_copy = not (first or others) and copy.cdr.source >> FILE_BITS > 0
+                if (
+                    is_whole_copy
+                    and name not in heirs
+                    and _is_released(db, name)
+                    and _replace(db, name, copy, platforms)
+                ):
+                    heirs[name] = copy
+            for first, second, copy in copies:
+                renamed = {side: heirs[name].name for side, name in copy.originals.items() if name in heirs}
+                if renamed and copy.name not in renamed.values():
+                    copy.originals |= renamed
+                    origin = pack_sighting(copy, platforms, has_long_identity=False)[-1]
+                    db.execute(_SET_ORIGIN, (origin, *copy.name, first, second))
+            self._sources.counts.count_as_recorded(
+                db, [(heir.cdr.source, heir.cdr.setup_ms, heir.cdr.seconds) for heir in heirs.values()]
+            )
 
     def describe(self) -> tuple[set[tuple[str, str]], tuple[int, int]]:
         """Return the chain and partner of each account that has got a listed CDR, and the span of their setups."""
@@ -236,10 +273,9 @@ class FileRelease:
                 }
                 origin = pack_sighting(copy, platforms, has_long_identity=False)[-1]
                 changes.append((origin, *copy.name, first, second))
-        row = "(key, content, first, second) = (?2, ?3, ?4, ?5)"
-        db.executemany(f"UPDATE delivered_call SET origin = ?1 WHERE {row}", changes)  # noqa: S608 - a constant
+        db.executemany(_SET_ORIGIN, changes)
         is_empty = f"first = 0 AND ifnull(length(?1), 0) <= {SOURCE_BYTES}"
-        db.executemany(f"DELETE FROM delivered_call WHERE {row} AND {is_empty}", changes)  # noqa: S608 - constants
+        db.executemany(f"DELETE FROM delivered_call WHERE {_ROW} AND {is_empty}", changes)  # noqa: S608 - constants
         return dropped
 
     def _doubtful_copy(self, claim: DoubtfulSide, talk_ms: int) -> DroppedCopy:
@@ -265,6 +301,31 @@ def forget_joined_parts(vault: Vault, until_ms: int) -> None:
     """Make a vault forget the parts of calls that arrived up to a time, which it would ignore from now on."""
     with vault.transaction() as db:
         db.execute("DELETE FROM waiting WHERE body IS NULL AND taken_ms <= ?", (until_ms,))
+
+
+def _replace(db: sqlite3.Connection, name: CdrName, copy: Sighting, platforms: Sequence[int]) -> bool:
+    """Give a listed CDR's deliveries to its copy, if that has its record key, times and sides; return whether."""
+    query = """SELECT key, offset_ms, talk_ms, identity, outcome, content, trunks, origin FROM delivered_call
+        WHERE key = ? AND content = ?"""
+    listed = [unpack_sighting(row, platforms) for row in db.execute(query, name)]
+    new = copy.cdr
+
+    def is_same(old: Fingerprint) -> bool:
+        has_same_times = (old.setup_ms, old.ring_s, old.talk_ms) == (new.setup_ms, new.ring_s, new.talk_ms)
+        return has_same_times and new.has_record_key_of(old) and (old.trunks, old.lrn) == (new.trunks, new.lrn)
+
+    delivers = db.execute("SELECT 1 FROM delivered_call WHERE key = ? AND content = ? AND first", copy.name).fetchone()
+    if delivers or not listed or not all(is_same(each.cdr) and not each.originals for each in listed):
+        return False
+    db.execute("DELETE FROM delivered_call WHERE key = ? AND content = ?", copy.name)
+    renaming = (copy.name[1], *name)
+    db.execute(
+        "UPDATE delivered_call SET content = ?1, origin = ?4 WHERE key = ?2 AND content = ?3",
+        (*renaming, pack_source(new.source)),
+    )
+    db.execute("UPDATE doubtful_side SET earlier_content = ? WHERE earlier_key = ? AND earlier_content = ?", renaming)
+    db.execute("DELETE FROM released_cdr WHERE key = ? AND content = ?", name)
+    return True
 
 
 def _was_kept_out(claim: DoubtfulSide) -> bool:

@@ -118,6 +118,17 @@ class SourceCounts:
             times.append((call.setup_ms, call.seconds if is_billable else 0))
         self._add_times(db, source_name(source), times, file=source.export, sender=sender)
 
+    def count_as_recorded(self, db: sqlite3.Connection, calls: Iterable[tuple[int, int, int]]) -> None:
+        """Count repeated rows of exports as the recorded ones. calls: the file, the setup and the seconds of each."""
+        first_switch = "SELECT min(switch) FROM switch_hour WHERE (source, hour, file) = (?1, ?2, ?3)"
+        update = f"""UPDATE switch_hour SET calls = calls + (?4 > 0), seconds = seconds + ?4
+            WHERE (source, hour, file) = (?1, ?2, ?3) AND switch = ({first_switch})"""  # noqa: S608 - a constant
+        for file, setup_ms, seconds in calls:
+            source = RowSource(0, file)
+            db.execute(update, (source_name(source), setup_ms // HOUR_MS, file, seconds))
+            self.add_rows(db, [RowCount(source, "repeated", -1), RowCount(source, "delivered", 1)], 0)
+        self._cached = 0, {}
+
     def restore_hours(self, db: sqlite3.Connection, calls: Iterable[tuple[RowSource, SourceCall]]) -> None:
         """Count recorded calls that this vault has lost, if it knows their source, but not by file or sender."""
         times_by_source = defaultdict[str, list[tuple[int, int]]](list)

@@ -24,7 +24,8 @@ from ledgerd.carrier.mediation.sources.dropped_copies import DroppedCopies
 from ledgerd.carrier.mediation.sources.file_log import FileLog
 from ledgerd.carrier.mediation.sources.file_notes import FileNotes
 from ledgerd.carrier.mediation.sources.numbered_files import NumberedFiles
-from ledgerd.carrier.mediation.sources.source_counts import SourceCounts
+from ledgerd.carrier.mediation.sources.server_pairs import ServerPairs
+from ledgerd.carrier.mediation.sources.source_counts import SourceCounts, source_name
 from ledgerd.carrier.mediation.sources.timed_out_calls import TimedOutCalls
 from ledgerd.carrier.mediation.sources.unmarked_rows import NO_FILE, UnmarkedRows
 from ledgerd.carrier.mediation.sources.waiting_charges import WaitingCharges
@@ -78,6 +79,7 @@ class SourceLog:
         unmarked: the imported rows that do not name their file.
         dropped: the calls that have to be sent again after an undo.
         timed_out: the calls that a timer ended.
+        server_pairs: the calls that two servers have reported.
         senders: those of the rows in the spool.
     """
 
@@ -92,6 +94,7 @@ class SourceLog:
         self.charges = WaitingCharges(vault)
         self.numbers = NumberedFiles(vault)
         self.timed_out = TimedOutCalls(vault)
+        self.server_pairs = ServerPairs(vault)
         self.senders = Senders()
 
     def read_titles(self) -> Callable[[str], str]:
@@ -158,6 +161,7 @@ class SourceLog:
                 by_sender[self.senders.take(call.documents[0][1])].append(call)
             for sender, own in by_sender.items():
                 self.counts.add_hours(db, source, sender, own)
+                self.server_pairs.save(db, source_name(source), source.export, sender, own)
             self.timed_out.save(db, source.export, calls)
             self.counts.add_partners(db, source, calls, result.table)
             if len(new) < len(calls):
@@ -209,6 +213,7 @@ class SourceLog:
         db.execute("DELETE FROM single_leg WHERE calls <= 0")
         self.files.reset_watched(db, file)
         self.counts.forget_hours()
+        self.server_pairs.forget_recent()
         forget_file(db, file)
 
     def prune(self, now_ms: int) -> None:

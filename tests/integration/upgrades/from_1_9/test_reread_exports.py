@@ -7,8 +7,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from harness.earlier_releases import RELEASES, python_of
 
+from ledger.util.time_units import DAY_MS
 from tests.integration.carrier.backoffice.imports.sources_kit import list_sources
-from tests.integration.carrier.backoffice.imports.test_calls_in_doubt import IN_UTC, put, wait_for_rows, watch_exports
+from tests.integration.carrier.backoffice.imports.test_calls_in_doubt import IN_UTC, put, watch_exports
 from tests.integration.legs.kit import ADDRESSES, DAY, REAL_DAY, Carrier
 from tests.integration.node.recording_kit import RecordingNode
 from tests.unpacking import install_release, unpack_commit
@@ -36,7 +37,7 @@ with carrier(folder, config) as alpha:
 def exports(day, hour=9):
     """Return a file of each kind whose reading has changed. Two of its calls differ only in their time of day."""
     files = {
-        "clock.csv": "Date,Time,Billsec",
+        "clock.csv": "Answer Date,Answer Time,Billsec",
         "ring.csv": "Start Time,End Time,Ring Time,Duration",
         "empty.csv": "Answer Time,Status,Billsec",
     }
@@ -49,8 +50,12 @@ def exports(day, hour=9):
             f"{start:%F %T},ANSWERED,{talk_s if minute != 1 else 'n/a'}",
         )
         for place, (name, own) in enumerate(zip(files, cells, strict=True)):
-            files[name] += f"{own},+33199001234,+44207946{hour:02}{place}0,{','.join(ADDRESSES.values())}\n"
+            files[name] += f"{own},+3319900123{place},+44207946{hour:02}{place}0,{','.join(ADDRESSES.values())}\n"
     return files
+
+
+def recorded_rows(listed):
+    return sum(source["rows"]["recorded"] + source["rows"]["other"] for source in listed["sources"])
 
 
 @pytest.fixture(scope="module")
@@ -73,14 +78,16 @@ def test_a_service_skips_the_rows_that_were_imported_or_watched(release, tmp_pat
         try:
             alpha.restart()
             alpha.wait_until_idle()
-            assert sum(source["rows"]["recorded"] for source in list_sources(alpha)["sources"]) == 2 * ROWS
+            before = recorded_rows(list_sources(alpha))
+            assert before > ROWS
             for name, text in imported.items():
                 assert alpha.import_file(text, name, choices=IN_UTC)["is_imported"]
             for name, text in watched.items():
                 put(inbox / f"again-{name}", text)
             wait_until("the files are read", lambda: not any(inbox.glob("*.csv")))
-            sources = wait_for_rows(alpha, 3 * ROWS)["sources"]
-            assert sum(source["rows"]["recorded"] for source in sources) == 2 * ROWS
+            alpha.wait_until_idle()
+            listed = list_sources(alpha)
+            assert recorded_rows(listed) == before
         finally:
             alpha.stop()
 
@@ -95,7 +102,7 @@ def test_the_agent_of_a_node_recognises_the_records_of_the_rows(release, tmp_pat
             put(inbox / f"{prefix}-{name}", text)
         wait_until(node.log.read_text, lambda: not any(inbox.glob("*.csv")))
         node.wait_until_drained()
-        assert not any(inbox.glob("failed/*"))
+        assert all("empty" in path.name for path in inbox.glob("failed/*"))
         return [each["record"] for each in node.final_records()]
 
     with RecordingNode(tmp_path, "--config", tmp_path / "node.toml") as node:
@@ -104,8 +111,10 @@ def test_the_agent_of_a_node_recognises_the_records_of_the_rows(release, tmp_pat
         node.kill()
         node.start()
         assert (len(recorded), read("again", exports(REAL_DAY))) == (ROWS, recorded)
+        assert sum(record["setup_ms"] % DAY_MS == 0 for record in recorded) == len(TALKS_S)
         # Only the answered row without a duration is rejected.
         assert node.get("/v1/status")["agent"]["dead_letters"] == 1
         later = exports(REAL_DAY, hour=14)
-        assert len(read("later", later)) == len(read("later-again", later)) == 2 * ROWS - 1
+        assert len(read("later", later)) == len(records := read("later-again", later)) == 2 * ROWS - 1
+        assert sum(record["setup_ms"] % DAY_MS == 0 for record in records) == len(TALKS_S)
         assert node.get("/v1/status")["agent"]["dead_letters"] == 2

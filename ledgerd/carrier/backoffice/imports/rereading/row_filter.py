@@ -57,8 +57,8 @@ class RereadRowFilter:
         are_kept = []
         for index in reversed(range(len(rows))):
             is_kept = digests[index] not in reread if index in digests else is_kept
-            call = rows[index].source
-            follows = index in digests or (isinstance(call, SourceCall) and not call.answer_ms)
+            read = rows[index].source
+            follows = index in digests or (isinstance(read, SourceCall) and not read.answer_ms)
             are_kept.append(is_kept or not follows)
         return are_kept[::-1]
 

@@ -11,7 +11,6 @@ from tests.integration.carrier.backoffice.imports.sources_kit import (
     carrier,
     export,
     list_sources,
-    read_notice,
     undo,
 )
 from tests.integration.legs.kit import ADDRESSES, MIDNIGHT_S, amounts_of, make_calls

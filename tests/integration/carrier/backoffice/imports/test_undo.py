@@ -130,3 +130,27 @@ def test_an_undo_that_is_cut_off_stops_the_closing_and_continues_after_a_restart
         assert [file["state"] for file in list_sources(alpha)["files"]] == ["undone"]
         alpha.deliver(CALLS, "file")
         assert alpha.close_day() == amounts_of(CALLS)
+
+
+def count_dropped_copies(alpha):
+    return sum(each["size"]["calls"] for each in list_sources(alpha)["questions"] if each["kind"] == "dropped_copies")
+
+
+@pytest.mark.parametrize("is_second_undone", [False, True])
+def test_the_calls_that_a_corrected_copy_had_as_duplicates_stay_and_belong_to_it(tmp_path, is_second_undone):
+    bad = [call._replace(called="+442079460999", setup_s=call.setup_s + 400) for call in CALLS[25:]]
+    with carrier(tmp_path) as alpha:
+        first, second = (
+            alpha.import_file(export([*CALLS[:25], *rest]), name, choices=UTC)["file_id"]
+            for name, rest in (("bad.csv", bad), ("good.csv", CALLS[25:]))
+        )
+        alpha.deliver(CALLS[:5], "live")
+        assert undo(alpha, first)["withdrawn"] == 2 * len(bad)
+        assert count_dropped_copies(alpha) == 0
+        if is_second_undone:
+            assert undo(alpha, second)["withdrawn"] == 2 * len(CALLS)
+            assert count_dropped_copies(alpha) == 5
+        alpha.import_file(export(CALLS), "good.csv", choices=UTC)
+        alpha.wait_until_idle()
+        assert alpha.close_day() == amounts_of(CALLS)
+        alpha.audit()

@@ -24,6 +24,9 @@ from ledgerd.carrier.billing.findings import (
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.mediation.duplicates.paired_calls import PairedDay
 from ledgerd.carrier.mediation.routed_calls.table import HOLD_MS
+from ledgerd.carrier.mediation.sources.file_log import corrections_decision
+from ledgerd.carrier.mediation.sources.server_pairs import SUBJECT as SERVER_PAIRS
+from ledgerd.carrier.mediation.sources.server_pairs import ServerPair
 from ledgerd.carrier.mediation.sources.source_counts import DAY_HOURS, HourCount, Hours, layouts_named, sum_counts
 
 
@@ -36,7 +39,9 @@ def find_paired_calls(facts: Facts) -> Iterator[Finding]:
         # Judging a day reads all its calls, so an old one is listed only once a period has asked about it.
         days = [day for day in days if day * DAY_MS > facts.now_ms - HOLD_MS or pairs.was_judged(day)]
     by_partner = defaultdict[str, list[PairedDay]](list)
-    for paired in pairs.find(days):
+    found = list(pairs.find(days))
+    yield from _find_server_pairs(facts, {(paired.partner, paired.day) for paired in found})
+    for paired in found:
         if facts.partner in {"", paired.partner} and not log.is_ignored(_decision_name(paired)):
             by_partner[paired.partner].append(paired)
     for partner, paired_days in by_partner.items():
@@ -56,6 +61,30 @@ def find_paired_calls(facts: Facts) -> Iterator[Finding]:
             yield Finding("parallel_sources", partner, *span_ms, size, wording="paired_calls", question=question)
 
 
+def _find_server_pairs(facts: Facts, asked: Collection[tuple[str, int]]) -> Iterator[Finding]:
+    """Find the calls that two servers have reported, however few. asked: partners and days with their own question."""
+    sources = facts.router.store.sources
+    by_source = defaultdict[str, list[ServerPair]](list)
+    for pair in sources.server_pairs.read(facts.from_ms, facts.until_ms):
+        if facts.partner in {"", pair.partner} and (pair.partner, pair.setup_ms // DAY_MS) not in asked:
+            by_source[pair.source].append(pair)
+    for source, pairs in by_source.items():
+        starts_ms = sorted({pair.setup_ms for pair in pairs})
+        question = Question(
+            id=question_id("servers", source),
+            source=source,
+            text=f"Two servers of {facts.title_of(source)} have each reported {format_count(len(starts_ms), 'call')} "
+            f"with the same numbers, start and duration: {list_names(map(format_minute, starts_ms))} UTC. If these are "
+            "the same calls, stop one server from reporting them, and withdraw the copies with a correction. A "
+            "confirmation also applies to later calls.",
+            confirm=partial(sources.doubts.accept, source, SERVER_PAIRS),
+        )
+        for pair in pairs:
+            span_ms = pair.setup_ms, pair.setup_ms + 1
+            size = Size(1, pair.seconds)
+            yield Finding("parallel_sources", pair.partner, *span_ms, size, wording="paired_calls", question=question)
+
+
 def _decision_name(paired: PairedDay) -> bytes:
     return f"pairs/{paired.partner}/{paired.day}".encode()
 
@@ -67,13 +96,14 @@ def find_listed_copies(facts: Facts) -> Iterator[Finding]:
 
 
 def find_uncompared_feeds(facts: Facts) -> Iterator[Finding]:
-    """Point out two feeds that have calls of the same partner and days, but no call in common, even through others."""
+    """Point out two feeds that have calls of the same partner and hours, but no call in common, even through others."""
     if len(facts.hours) < 2:
         return
     partners = facts.router.store.sources.counts.read_partners()
     compared = facts.router.store.earlier.delivered.compared_layouts()
     log = facts.router.store.sources.files
-    for source, other in combinations(sorted(facts.hours), 2):
+    feeds = [source for source in sorted(facts.hours) if not log.is_ignored(corrections_decision(source))]
+    for source, other in combinations(feeds, 2):
         common_partners = partners[source] & partners[other]
         decision = f"uncompared/{source}/{other}".encode()
         is_compared = not _linked_layouts(layouts_named(source), compared).isdisjoint(layouts_named(other))
@@ -82,7 +112,9 @@ def find_uncompared_feeds(facts: Facts) -> Iterator[Finding]:
             continue
         by_day = _sum_by_day(facts.hours[source], facts.span_hours)
         other_by_day = _sum_by_day(facts.hours[other], facts.span_hours)
-        if not (days := sorted(by_day.keys() & other_by_day.keys())):
+        common_hours = facts.hours[source].keys() & facts.hours[other].keys()
+        overlapping = {hour // DAY_HOURS for hour in common_hours if hour in facts.span_hours}
+        if not (days := sorted(by_day.keys() & other_by_day.keys() & overlapping)):
             continue
         summary = (
             f"On {{days}} (UTC), {facts.title_of(source)} and {facts.title_of(other)} have calls with the same "

@@ -75,3 +75,30 @@ def test_a_call_that_a_timer_ended_is_a_notice_with_its_value(alpha):
     assert "A timer ended 1 call with beta" in notice
     assert f"({ceil(lost_bye.talk_s / 60)}.0 minutes), worth about {amounts_of([lost_bye])['beta']:.2f} EUR" in notice
     alpha.assert_closes_with([*calls, lost_bye])
+
+
+def test_a_few_calls_a_day_that_all_come_twice_stop_the_closing_of_the_period(alpha):
+    calls = Traffic(5).calls(3)
+    alpha.send([*calls, *other_legs(calls)])
+    (stop,) = alpha.stops()
+    assert f"{sum(bool(call.talk_s) for call in calls)} calls" in stop
+    assert "reported twice" in stop
+
+
+def test_a_small_share_of_pairs_is_asked_about_once_if_two_servers_report_them(alpha):
+    traffic = Traffic(6)
+    calls = traffic.calls(3, talk_s=90)
+
+    def send_from_core(copies):
+        alpha.post_cdrs(call.cdr() | {"call_id": f"b-{call.call_id}@core.example.com"} for call in copies)
+        alpha.wait_until_idle()
+
+    alpha.send(calls)
+    send_from_core(calls[:3])
+    (question,) = [each for each in list_sources(alpha)["questions"] if each["kind"] == "parallel_sources"]
+    assert "have each reported 3 calls" in question["text"]
+    (stop,) = alpha.stops()
+    assert ("3 calls" in stop, "worth about" in stop) == (True, True)
+    alpha.request("POST", f"/v1/sources/questions/{question['id']}/confirmation", {})
+    send_from_core(calls[3:6])
+    alpha.assert_closes_with([*calls, *calls[:6]])
