@@ -59,11 +59,11 @@ from ledgerd.base.tables.time_columns import NUMERIC_DATE, find_date_orders, tim
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
+from ledgerd.file_checks.calls.combined_columns.ring_columns import RingColumn, find_ring_column
+from ledgerd.file_checks.calls.combined_columns.split_values import SplitValues
 from ledgerd.file_checks.calls.full_numbers import find_completed
 from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
 from ledgerd.file_checks.calls.platform_files import COLUMNS
-from ledgerd.file_checks.calls.ring_columns import RingColumn, find_ring_column
-from ledgerd.file_checks.calls.split_values import SplitValues
 from ledgerd.file_checks.calls.switch_files import open_source
 from ledgerd.file_checks.calls.switch_records import ZONE_COLUMN
 from ledgerd.file_checks.calls.talk_sources import TalkSource, find_talk_sources, other_columns, other_units, spans_ms

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_table import CallTable
-from ledgerd.file_checks.calls.ring_columns import CLOCK_STEP_MS, TALK_NAME
+from ledgerd.file_checks.calls.combined_columns.ring_columns import CLOCK_STEP_MS, TALK_NAME
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

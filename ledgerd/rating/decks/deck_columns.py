@@ -45,7 +45,7 @@ from ledger.texts import Setting, Text
 from ledgerd.base.tables.amounts import CURRENCY, CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import find_columns, guess_columns, split_column_name
 from ledgerd.rating.decks.calling_codes import calling_codes
-from ledgerd.rating.decks.code_grammar import MARK
+from ledgerd.rating.decks.codes.code_grammar import MARK
 from ledgerd.rating.decks.column_names import DECK_COLUMNS, PLAIN_END_COLUMNS, is_follow_name
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.increments import parse_durations

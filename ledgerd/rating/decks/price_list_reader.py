@@ -49,7 +49,7 @@ from ledgerd.base.tables.amounts import CURRENCY_SIGNS
 from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.base.tables.sql import quote_sql
-from ledgerd.rating.decks.code_cells import (
+from ledgerd.rating.decks.codes.code_cells import (
     CodeKind,
     note_marked_codes,
     refuse_partial_codes,
@@ -57,6 +57,7 @@ from ledgerd.rating.decks.code_cells import (
     resolve_spaces,
     spell_out_codes,
 )
+from ledgerd.rating.decks.codes.total_rows import remove_total_rows
 from ledgerd.rating.decks.column_names import (
     FOLLOW_FIELDS,
     NEW_WORDS,
@@ -87,7 +88,6 @@ from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.rating.decks.row_validity import DateOptions, RowValidity
 from ledgerd.rating.decks.stated_terms import StatedTerms
 from ledgerd.rating.decks.thousands_separators import single_prefix_pattern
-from ledgerd.rating.decks.total_rows import remove_total_rows
 from ledgerd.rating.money import RATE_PLACES
 
 if TYPE_CHECKING:

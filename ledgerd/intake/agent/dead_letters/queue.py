@@ -288,7 +288,17 @@ class DeadLetterQueue:
                 mended = place.retry if place.retry.has_document else letter
                 slip = slip_for_corrected(letter.slip.encode(), letter.data, mended.data)
                 is_corrected = mended.data != letter.data
-                found.append(Retry(id_, letter.kind, mended.data, place.offset, slip, is_corrected, letter.reason))
+                found.append(
+                    Retry(
+                        id_,
+                        letter.kind,
+                        mended.data,
+                        place.offset,
+                        slip=slip,
+                        is_corrected=is_corrected,
+                        reason=letter.reason,
+                    )
+                )
         return found
 
     def mark_retried(self, retries: Sequence[Retry], time_ms: int) -> None:

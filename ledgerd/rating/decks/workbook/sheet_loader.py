@@ -12,7 +12,7 @@ import msgspec
 from ledger.texts import Setting, Text
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.table_file import TableFile
-from ledgerd.rating.decks.code_cells import are_countries
+from ledgerd.rating.decks.codes.code_cells import are_countries
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices
 from ledgerd.rating.decks.deck_columns import NO_COLUMN
 from ledgerd.rating.decks.deck_guesses import stated_currency

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.table_file import TableFile
-from ledgerd.rating.decks.code_cells import list_rows
+from ledgerd.rating.decks.codes.code_cells import list_rows
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -18,7 +18,7 @@ from ledgerd.base.tables.amounts import thousands_pattern
 from ledgerd.base.tables.sql import quote_sql
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.calling_codes import calling_code_of
-from ledgerd.rating.decks.code_grammar import MARK, is_abbreviated, is_whole, spell_out, spell_out_dashes
+from ledgerd.rating.decks.codes.code_grammar import MARK, is_abbreviated, is_whole, spell_out, spell_out_dashes
 from ledgerd.rating.decks.destination_names import country_codes_of
 from ledgerd.rating.decks.prefix_ranges import RANGE_DIGITS_MAX
 from ledgerd.rating.decks.row_places import describe_lines, find_lines
@@ -79,9 +79,11 @@ def refuse_partial_codes(
     for cell, name, row in rows:
         is_list = kind == "called" and _SEPARATOR.search(cell) and not re.fullmatch(thousands_pattern(","), cell)
         if not is_whole(cell):
-            what, expected = "invalid prefix", "e.g. 4420, 4420;4421 or 4420-4429"
+            what = "invalid prefix"
+            expected = "e.g. 4420, 4420;4421 or 4420-4429"
         elif is_list and not _CONJUNCTION.search(name) and is_abbreviated(cell, country_codes_of(name)):
-            what, expected = "ambiguous prefix", "each prefix in full, with its country code"
+            what = "ambiguous prefix"
+            expected = "each prefix in full, with its country code"
         else:
             continue
         where = describe_lines(db, sheet, row + sheet.head_lines + 1, column=sheet.names[int(column[1:])])

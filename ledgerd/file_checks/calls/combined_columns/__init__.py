@@ -1,0 +1,1 @@
+"""Times and durations that a call file gives only by several columns together."""
