@@ -11,6 +11,8 @@ data:
     endpoint = "wss://ledger.alpha.example:9090"
     site_country = "GB"
     allowed_hosts = ["ledgerd", "ledgerd.default.svc", "ledgerd.default.svc.cluster.local"]
+    # On this day (UTC), the node may fill an empty volume. Set it to the day of the first start.
+    create_data_on = "2027-01-01"
 
     listen = "0.0.0.0:9090"
     api = "0.0.0.0:8080"

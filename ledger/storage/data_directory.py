@@ -75,8 +75,8 @@ def read_format_version(path: Path) -> int:
         hint="Use the newer ledgerd release that wrote this store"
         if newer
         else (
-            "Move everything except the vault and archive directories out of the data directory, and the "
-            "node will sync from its peers. Alternatively, use the older release that wrote this store"
+            "Run ledgerctl node repair, and the node will sync from its peers. Alternatively, use the older "
+            "release that wrote this store"
         ),
     )
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -56,6 +57,28 @@ def store_file(path: Path, data: bytes | Iterable[bytes]) -> None:
     """Call ``replace_file``. Raises StoreError."""
     with disk_errors(path):
         replace_file(path, data)
+
+
+def is_present(path: Path) -> bool:
+    """Return whether a path exists. Unlike ``Path.exists``, raise OSError if that is unknown, as on a failing disk."""
+    return _mode_of(path) is not None
+
+
+def is_directory(path: Path) -> bool:
+    """Return whether a path is a directory. Raises OSError, as ``is_present`` does."""
+    return stat.S_ISDIR(_mode_of(path) or 0)
+
+
+def is_regular_file(path: Path) -> bool:
+    """Return whether a path is a regular file. Raises OSError, as ``is_present`` does."""
+    return stat.S_ISREG(_mode_of(path) or 0)
+
+
+def _mode_of(path: Path) -> int | None:
+    try:
+        return path.stat().st_mode
+    except FileNotFoundError, NotADirectoryError:
+        return None
 
 
 def read_if_present(path: Path) -> bytes | None:

@@ -29,8 +29,8 @@ SEGMENT_BYTES: Final = 64 << 20
 """Size at which the next segment is begun; a larger batch still goes into one file."""
 
 REPAIR: Final = (
-    "Restore the data directory from a backup. Alternatively, move everything except the vault and "
-    "archive directories out of it, and the node will sync from its peers"
+    "Restore the data directory from a backup. Alternatively, run ledgerctl node repair, and the node will sync "
+    "from its peers"
 )
 """How to repair a damaged store.
 

@@ -19,7 +19,7 @@ class LedgerctlCommands(Program):
 
     sections = {  # noqa: RUF012 - nothing changes it
         "Everyday commands": {
-            "node": ("ctl.node:node_app", "Create a standalone node, and join it to a chain."),
+            "node": ("ctl.node:node_app", "Create a standalone node, join it to a chain, or repair its data."),
             "connect": ("agent.connect:connect", "Locate your platform's CDRs, and configure them as a source."),
             "status": ("ctl.status:status", "Show whether nodes are in sync."),
             "doctor": ("ctl.doctor:doctor", "Diagnose problems, and suggest fixes."),

@@ -272,9 +272,8 @@ def _check_damage(node: NodeAnswers) -> Iterator[DoctorFinding]:
         todo = (
             "The node fetches damaged transactions from its peers within a minute, and rebuilds a damaged index as "
             "soon as the chain can run without this node. If the problem persists, check the node's log. "
-            "If other nodes have the chain, stop this one, move everything except the vault and archive "
-            "subdirectories out of its data directory, and start it (with --await-admission if its "
-            "member joined after genesis). Otherwise restore a backup. See "
+            "If other nodes have the chain, stop this one, run ledgerctl node repair, and start it (with "
+            "--await-admission if its member joined after genesis). Otherwise restore a backup. See "
             "docs/operate/runbook.md, The store is damaged"
         )
         yield bad("disk", node.name, STORE_DAMAGED, todo)

@@ -20,6 +20,7 @@ from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.client.tls import pin_certificate
 from ledgerd.intake.config.options import Address, NodeConfig, load_config, read_toml
 from ledgerd.setup.carrier_location import NODE_CONFIG_FILE, NODE_TOKEN_FILE
+from ledgerd.setup.data_directory import STORE, VAULT, has_note, has_store, permit_creation, write_note
 from ledgerd.setup.founding import parse_public_key
 from p2p.addresses import LOOPBACK_OF_WILDCARD, check_url
 
@@ -106,6 +107,7 @@ class NodeDirectory:
         options = read_toml(self.config_file)
         options |= {"genesis": str(self.genesis_file), "peers": plan.peers}
         options["await_admission"] = plan.member_id is None
+        self._prepare_data(is_new_chain=self._is_leaving_for(plan.genesis))
         with config_errors("cannot write the node's files", str(self.home)), keep_owner(self.home):
             text = toml_text(self.config_file.read_bytes(), str(self.config_file))
             replace_file(self.genesis_file, genesis_to_json(plan.genesis), mode=0o644)
@@ -130,6 +132,15 @@ class NodeDirectory:
             replace_file(self.config_file, update_toml(text, options).encode())
         return energy
 
+    def _prepare_data(self, *, is_new_chain: bool) -> None:
+        """Let a new node create its data, and note that it has some. One that has lost its data gets no permit."""
+        config = self.located_config
+        node_key = self._node_public_key()
+        with config_errors("cannot prepare the data directory", str(config.data)):
+            if not has_store(config.data) and (is_new_chain or not has_note(config, node_key)):
+                permit_creation(config.data, [STORE, VAULT], owner_from=self.home)
+            write_note(config, node_key)
+
     def _node_public_key(self) -> bytes:
         key = self.config.key
         if key is not None and is_token_uri(key):
@@ -145,7 +156,7 @@ class NodeDirectory:
     @property
     def _has_data(self) -> bool:
         with config_errors("cannot read the data directory", str(self.config.data)):
-            return (self.home / self.config.data / "FORMAT").exists()
+            return has_store(self.home / self.config.data)
 
     def _is_leaving_for(self, genesis: Genesis) -> bool:
         """Return whether the directory has another genesis. Raises ConfigError if the node has run on that chain."""

@@ -38,7 +38,10 @@ from ledgerd.node.backup.progress import ByteCounter, ShowProgress
 from ledgerd.node.backup.snapshot_restore import restore_snapshot
 from ledgerd.node.backup.volume_snapshot import VolumeSnapshot
 from ledgerd.node.backup.whole_backup import FinishedCopy, restore_targets, restore_whole_backup, write_whole_backup
-from ledgerd.setup.carrier_location import SETTINGS_FILE, STANDBY_COPY, is_initialised, is_standby
+from ledgerd.setup.carrier_location import NODE_CONFIG_FILE, SETTINGS_FILE, STANDBY_COPY, is_initialised, is_standby
+from ledgerd.setup.data_directory import note_path
+from ledgerd.setup.node_directory import NodeDirectory
+from ledgerd.upgrades.from_1_9.data_note import note_existing_data
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier
@@ -407,6 +410,7 @@ def restore(
     for target in targets:
         for remains in target.rglob(DAMAGED_STORE):
             _warn(f"{remains.parents[1]} was damaged, and lacks blocks; its files are in {remains}")
+        _note_restored_data(target)
     homes = [settings.parent for target in targets for settings in target.rglob(SETTINGS_FILE)]
     if homes:
         typer.echo(f"Start the services, and run ledgerctl doctor to see which CDRs since {made} you need to resend.")
@@ -414,6 +418,17 @@ def restore(
         typer.echo(f"Start the services, and resend the CDRs since {made}. No call is counted twice.")
     for gap in filter(None, map(read_books_gap, homes)):
         typer.echo(f"{gap.text}. {REMEDY} with ledgerctl books confirm.")
+
+
+def _note_restored_data(target: Path) -> None:
+    """Write the note of each restored node, which the backup of an earlier release lacks."""
+    for config_file in target.rglob(NODE_CONFIG_FILE):
+        # The node reports a file that it cannot read.
+        with suppress(LedgerError, OSError):
+            note = note_path(NodeDirectory(config_file.parent).located_config)
+            # A backup that was restored elsewhere still names the keys of the original.
+            if note is not None and note.is_relative_to(target.absolute()):
+                note_existing_data(config_file)
 
 
 def _restore_file(source: str, directory: Path | None) -> tuple[BackupInfo, list[Path]]:

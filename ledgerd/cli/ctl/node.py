@@ -1,4 +1,7 @@
-"""``ledgerctl node``: creates a standalone node, and joins it to a chain. Source: docs/start/join.md."""
+"""``ledgerctl node``: creates a standalone node, joins it to a chain, and repairs it.
+
+Source: docs/start/join.md; docs/operate/node.md, "Repair the store".
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,9 @@ from typing import Annotated, Final
 
 import typer
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, config_errors
 from ledger.genesis import GENESIS_BYTES_MAX, chain_id_of, genesis_from_json
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keys.passphrases import GOVERNANCE, KEYS
 from ledgerd.base.runtime.keys.protected_files import choose_lock, find_marker, is_encrypted_file, lock_for
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
@@ -28,6 +32,8 @@ from ledgerd.cli.common.passphrase_options import (
 from ledgerd.cli.common.site_questions import Country, Region, choose_site
 from ledgerd.cli.ctl.genesis import print_genesis
 from ledgerd.intake.config.options import NO_ENDPOINT, parse_address
+from ledgerd.node.backup.installation import has_no_peer, kind_of
+from ledgerd.node.backup.store_reset import reset_store
 from ledgerd.setup.api_certificate import KEY_FILE, TLS_HOST_HELP, choose_hosts, describe_certificate
 from ledgerd.setup.carrier_location import (
     DEFAULT_NODE_HOME,
@@ -36,11 +42,12 @@ from ledgerd.setup.carrier_location import (
     PACKAGED_NODE_DATA,
     node_home_path,
 )
+from ledgerd.setup.data_directory import VAULT, has_store, lacks_vault, permit_creation
 from ledgerd.setup.member_file import SUFFIX, MemberFile, check_member_name
 from ledgerd.setup.node_creation import NodeSettings, check_new_node, create_node
 from ledgerd.setup.node_directory import JoinPlan, NodeDirectory
 
-node_app = command_group("Create a standalone node, and join it to a chain.")
+node_app = command_group("Create a standalone node, join it to a chain, or repair its data.")
 NodeHome = Annotated[
     Path | None,
     typer.Option(
@@ -284,3 +291,54 @@ def _print_joined(node: NodeDirectory, plan: JoinPlan) -> None:
     )
     print_line(f"\nNext, start the node, or restart it if it is running, and check it:\n  {start}")
     print_line(f"  ledgerctl doctor{_home_option(node.home)}")
+
+
+@node_app.command()
+def repair(
+    data: Annotated[
+        Path | None,
+        typer.Argument(
+            help="The data directory of a carrier's chain, or of a node without node.toml. [default: the node's]"
+        ),
+    ] = None,
+    *,
+    new_vault: Annotated[
+        bool, typer.Option("--new-vault", help="The vault is lost too: continue without the numbers of earlier calls.")
+    ] = False,
+    home: NodeHome = None,
+) -> None:
+    """Let a stopped node fetch the chain from its peers again, after its store was damaged or lost.
+
+    The store is set aside. The vault, the spool and any archive are kept. With --new-vault and an intact store, only
+    the vault is replaced.
+
+    Example: ledgerctl node repair
+    """
+    if data is None:
+        node = NodeDirectory(node_home_path(home))
+        config = node.located_config
+        data = config.data
+        with config_errors("cannot read the data directory", str(data)):
+            if lacks_vault(config) and not new_vault:
+                hint = "Check the path and its volume. If the vault is lost, restore a backup, or add --new-vault"
+                raise ConfigError("the directory has no vault", where=str(data), hint=hint)
+            if new_vault and not lacks_vault(config):
+                raise ConfigError("the vault is not missing", where=str(data), hint="Omit --new-vault")
+            if new_vault and has_store(data):
+                permit_creation(data, [VAULT], owner_from=node.home)
+                print_line("The node creates an empty vault at its next start. Its store is unchanged.")
+                return
+        genesis = genesis_from_json(read_file(str(node.genesis_file), bytes_max=GENESIS_BYTES_MAX))
+        is_only_copy = not config.peers and len(genesis.members) == 1
+    else:
+        with config_errors("cannot read the data directory", str(data)):
+            if kind_of(data) != "node":
+                raise ConfigError("this is not the data directory of a node", where=str(data))
+            is_only_copy = has_no_peer(data)
+    if is_only_copy:
+        hint = "Restore a backup. If another node has the chain, add it to peers"
+        raise ConfigError("this node has no peer from which to fetch the chain", where=str(data), hint=hint)
+    aside = reset_store(data, home=node_home_path(home), now_ms=now_ms(), permits_vault=new_vault)
+    if aside is not None:
+        print_line(f"Moved the store to {aside}. Delete it once the node is in step again.")
+    print_line("Start the node. It fetches the chain from its peers, and does not sign for an epoch.")

@@ -16,7 +16,7 @@ from typing import IO, Final
 from consensus.rows import signing_wait_rows
 from ledger.codec import decode
 from ledger.errors import ConfigError, StoreDamaged
-from ledger.storage.durable_files import disk_errors, sync_directory
+from ledger.storage.durable_files import disk_errors, is_directory, is_present, sync_directory
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_handle import write_rows
 from ledger.storage.store import WriteBatch
@@ -27,6 +27,7 @@ from ledgerd.intake.vault.key_files import check_key_file_lengths
 from ledgerd.node.backup.backup_file import FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
 from ledgerd.node.backup.files_to_copy import Row
 from ledgerd.node.backup.live_backup import BackupSource, open_backup_source
+from ledgerd.setup.data_directory import STORE, permit_creation
 
 _START_FILES: Final = frozenset({"FORMAT", "carrier.toml"})
 """No node, agent or carrier's service starts in a directory without one of these, so they are restored last."""
@@ -88,7 +89,8 @@ def restore_single_backup(reader: BackupReader, directory: Path) -> None:
                 # An agent's directory is its spool.
                 inside = member.name.removeprefix("spool/") if reader.about.kind == "agent" else member.name
                 write_member(work / inside, member)
-        finish_store(work)
+        if reader.about.kind == "node":
+            finish_store(work)
         mark_gaps(work, reader.about.made_ms)
 
 
@@ -142,8 +144,13 @@ def restore_rows(directory: Path, members: Iterable[BackupMember]) -> None:
 
 
 def finish_store(directory: Path) -> None:
-    """Keep a restored node from signing until its peers have reported the votes that it cast after the backup."""
-    if not (directory / "db").is_dir():
+    """Keep a restored node from signing until its peers have reported the votes that it cast after the backup.
+
+    If the backup has no chain, let the node create a store instead.
+    """
+    if not is_directory(directory / "db"):
+        if not is_present(directory.with_name("chain.toml")):
+            permit_creation(directory, [STORE], owner_from=directory.parent)
         return
     store = LevelStore(directory)
     try:

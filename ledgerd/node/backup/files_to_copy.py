@@ -25,9 +25,8 @@ from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.intake.config.options import SPOOL_NAME
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.levels.meter_readings import READINGS_FILE
+from ledgerd.setup.data_directory import SPOOL_PATH_FILE
 
-SPOOL_PATH_FILE: Final = "agent-spool"
-"""Name of the file in a node's directory that has the path of its agent's spool."""
 DAMAGED_STORE: Final = "archive/damaged-store"
 """Where a backup has the unchanged files of a damaged store. No node reads them."""
 CLOSED_FILE: Final = "closed"

@@ -22,7 +22,9 @@ from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, ROUTER_COPIES
 from ledgerd.node.backup.backup_file import Root
-from ledgerd.node.backup.files_to_copy import CLOSED_FILE, SPOOL_PATH_FILE, read_spool_path
+from ledgerd.node.backup.files_to_copy import CLOSED_FILE, read_spool_path
+from ledgerd.node.backup.store_reset import OLD_STORES
+from ledgerd.setup.data_directory import PERMIT_FILE, SPOOL_PATH_FILE
 
 SETTLEMENT_DATABASE: Final = "calls.duckdb"
 TRAFFIC_DATABASE: Final = "traffic-sums.duckdb"
@@ -38,7 +40,7 @@ RESTORED_FILE: Final = "restored"
 """Name of the file in a restored settlement folder that has the times of the backup and of the restore."""
 _NOT_PLAIN_IN_NODE: Final = (
     *("FORMAT", "FORMAT.new", "LOCK", SPOOL_PATH_FILE, "db", "segments", "archive", "vault"),
-    *("records", REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY),
+    *(PERMIT_FILE, OLD_STORES, "records", REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY),
 )
 """What the node itself hands to a backup, and what it rebuilds."""
 _KUBERNETES_COPIES: Final = "..*"

@@ -41,7 +41,6 @@ from ledgerd.base.runtime.process.file_limit import raise_file_limit
 from ledgerd.base.runtime.spool_files import FORMAT_LINE, lock_spool
 from ledgerd.node.backup.files_to_copy import (
     DAMAGED_STORE,
-    SPOOL_PATH_FILE,
     BackupParts,
     FileList,
     FileToCopy,
@@ -51,6 +50,7 @@ from ledgerd.node.backup.files_to_copy import (
     read_spool_path,
     spool_files,
 )
+from ledgerd.setup.data_directory import SPOOL_PATH_FILE
 
 OPEN_TIMEOUT_S: Final = 10.0
 """Time limit for opening the short-lived files. It is short, because the vault stays locked until they are open."""

@@ -12,12 +12,12 @@ from pathlib import Path
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors
 from ledgerd.node.backup.backup import finish_store, restoring
-from ledgerd.node.backup.files_to_copy import SPOOL_PATH_FILE
 from ledgerd.node.backup.installation import kind_of
 from ledgerd.node.backup.progress import ByteCounter, ShowProgress
 from ledgerd.node.backup.volume_snapshot import VolumeSnapshot
 from ledgerd.node.backup.whole_backup import mark_as_restored
 from ledgerd.setup.carrier_location import SETTINGS_FILE
+from ledgerd.setup.data_directory import SPOOL_PATH_FILE
 
 
 def restore_snapshot(

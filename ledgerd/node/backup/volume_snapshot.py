@@ -22,10 +22,11 @@ from ledger.errors import ConfigError, StoreLocked
 from ledger.storage import data_directory
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
-from ledgerd.node.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
+from ledgerd.node.backup.files_to_copy import read_spool_path
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.node.backup.progress import ByteCounter
 from ledgerd.setup.carrier_location import PRIMARY_LINK_FILE, SETTINGS_FILE, STANDBY_COPY
+from ledgerd.setup.data_directory import SPOOL_PATH_FILE
 
 COPIED_BYTES: Final = 64 << 20
 """How much of a file is copied between two reports of the progress."""

@@ -29,8 +29,9 @@ from ledgerd.intake.agent.delivery.outbox import Outbox
 from ledgerd.intake.agent.spool.spool import RESERVE_BYTES, Spool
 from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.backup.files_to_copy import SCRUB_PROGRESS_FILE, SPOOL_PATH_FILE
+from ledgerd.node.backup.files_to_copy import SCRUB_PROGRESS_FILE
 from ledgerd.node.programs.agent_trunks import read_assigned_trunks
+from ledgerd.setup.data_directory import SPOOL_PATH_FILE
 from ledgerd.upgrades.adoption.old_installation import OldInstallation
 from ledgerd.upgrades.adoption.vault_merging import merge_vaults
 

@@ -476,7 +476,7 @@ def test_corrupt_leveldb_table_is_reported(
         data / "db",
         "LevelDB detected corruption",
         cause,
-        "Alternatively, move everything except the vault and archive directories out",
+        "Alternatively, run ledgerctl node repair",
     )
 
 

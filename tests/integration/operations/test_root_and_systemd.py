@@ -1,6 +1,7 @@
 """Root cannot break a service by mistake, and systemd hears whether the service has started."""
 
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -94,9 +95,9 @@ def node(tmp_path, monkeypatch):
 @pytest.mark.parametrize("has_data", [True, False])
 def test_node_refuses_root(node, has_data):
     if has_data:
-        (node / "data").mkdir()
-        os.chown(node / "data", SERVICE, SERVICE)
         os.chown(node, 0, 0)
+    else:
+        shutil.rmtree(node / "data")
     done = run("ledgerd", "--config", "node/node.toml")
     assert (done.returncode != 0, "systemctl start ledgerd," in done.stderr, of_root(node)) == (True, True, [])
 

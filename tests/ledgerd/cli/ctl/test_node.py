@@ -149,7 +149,6 @@ def test_join_needs_the_confirmed_id_and_never_leaves_a_chain_with_data(ctl, hom
     assert contents_of(home) == before
     ctl.output("node", "join", "second.json", "--home", home, "--chain-id", second)
     ctl.output("node", "join", "genesis.json", "--home", home, "--chain-id", first)
-    (home / "data").mkdir()
     (home / "data/FORMAT").touch()
     assert "another chain" in ctl.refusal("node", "join", "second.json", "--home", home, "--chain-id", second)
 

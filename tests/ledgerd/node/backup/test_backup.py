@@ -87,7 +87,7 @@ def test_backup_without_the_chain_restores_only_the_vault_files(node: Path, tmp_
     file = io.BytesIO()
     write_backup(node, file, with_chain=False, now_ms=NOW_MS)
     restored(file.getvalue(), tmp_path / "new")
-    assert set(files(tmp_path / "new")) == {"vault/keys-2026-11.jsonl"}
+    assert set(files(tmp_path / "new")) == {"vault/keys-2026-11.jsonl", "may-create"}
 
 
 def test_agent_spool_is_backed_up_only_while_closed(tmp_path: Path) -> None:

@@ -1,0 +1,1 @@
+"""Adds what the directories of release 1.9 lack."""
