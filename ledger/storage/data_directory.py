@@ -15,7 +15,16 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
-from ledger.storage.durable_files import DISK_FULL_HINT, replace_file, store_error_of, sync_directory, write_all
+from ledger.storage.durable_files import (
+    DISK_FULL_HINT,
+    is_directory,
+    is_present,
+    is_regular_file,
+    replace_file,
+    store_error_of,
+    sync_directory,
+    write_all,
+)
 from ledger.storage.segments import REPAIR
 from ledger.storage.store import FORMAT_BEFORE, FORMAT_VERSION
 
@@ -96,13 +105,13 @@ def copy_for_audit(path: Path | str, to: Path | str) -> None:
     """
     source = Path(path)
     target = Path(to)
-    if not (source / "db").is_dir():
-        raise StoreError("no store found", where=str(source))
-    if target.exists():
-        raise StoreError("the target directory already exists", where=str(target))
     lock_fd = -1
     try:
-        if (source / "LOCK").is_file():
+        if not is_directory(source / "db"):
+            raise StoreError("no store found", where=str(source))
+        if is_present(target):
+            raise StoreError("the target directory already exists", where=str(target))
+        if is_regular_file(source / "LOCK"):
             lock_fd = lock(source, is_shared=True)
         target.mkdir(mode=0o700, parents=True)
         for name in ("FORMAT", "db"):
@@ -116,14 +125,14 @@ def copy_for_audit(path: Path | str, to: Path | str) -> None:
 
 def _copy(source: Path, target: Path) -> None:
     """Copy a file, or a directory's files; follow no links."""
-    if source.is_symlink() or not source.exists():
+    if source.is_symlink() or not is_present(source):
         return
-    if source.is_file():
+    if is_regular_file(source):
         shutil.copyfile(source, target)
         return
     target.mkdir()
     for entry in sorted(source.iterdir()):
-        if entry.is_file() and not entry.is_symlink():
+        if is_regular_file(entry) and not entry.is_symlink():
             shutil.copyfile(entry, target / entry.name)
 
 

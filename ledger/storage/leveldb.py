@@ -25,7 +25,7 @@ from typing import Any, Final
 from ledger.errors import StoreDamaged, StoreError, StoreFull
 from ledger.storage.compaction_space import CompactionSpace
 from ledger.storage.data_directory import check_free_space, lock, read_format_version, write_format
-from ledger.storage.durable_files import disk_errors, sync_directory
+from ledger.storage.durable_files import disk_errors, is_present, sync_directory
 from ledger.storage.leveldb_handle import (
     SCAN_ROWS,
     SIZE_KEY,
@@ -112,9 +112,9 @@ class LevelStore(Store):
         """Why LevelDB writes nothing any more."""
         self._copies = 0
         self._damages: dict[int, StoreDamaged] = {}
-        if not create and not (self._path / "FORMAT").exists():
-            raise StoreError("no store found", where=str(self._path))
         with disk_errors(self._path):
+            if not create and not is_present(self._path / "FORMAT"):
+                raise StoreError("no store found", where=str(self._path))
             self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._lock_fd = lock(self._path)
         self._recent = RecentBodies()

@@ -13,6 +13,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final
 
+from ledger.storage.durable_files import is_regular_file
 from ledger.storage.leveldb_log_repair import whole_writes
 
 _COMPARATOR_TAG: Final = 1
@@ -27,7 +28,7 @@ def find_missing_log(db: Path) -> Path | None:
         # The database was created, but never opened.
         return None
     log = db / f"{numbers[-1]:06d}.log"
-    return None if log.is_file() else log
+    return None if is_regular_file(log) else log
 
 
 def _log_number(edit: bytes) -> int:

@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ledger.storage.durable_files import disk_errors, sync_directory
+from ledger.storage.durable_files import disk_errors, is_directory, is_present, sync_directory
 from ledger.storage.leveldb_handle import TAIL, TAIL_KEY, UNINDEXED_KEY, write_rows
 from ledger.storage.segments import Segments
 
@@ -48,7 +48,7 @@ def begin_rebuild(path: Path) -> Path:
 
 def discard_rebuild(path: Path) -> None:
     """Delete the incomplete rows of an interrupted rebuild. Raises OSError."""
-    if (path / REBUILD_DIRECTORY).exists():
+    if is_present(path / REBUILD_DIRECTORY):
         shutil.rmtree(path / REBUILD_DIRECTORY)
 
 
@@ -66,10 +66,10 @@ def replace_rows(path: Path) -> None:
 
 def finish_interrupted_replacement(path: Path) -> None:
     """Complete a replacement of rows that a crash interrupted, if there is one. Raises OSError."""
-    if not (path / NEW_DIRECTORY).is_dir():
+    if not is_directory(path / NEW_DIRECTORY):
         return
-    if (path / "db").is_dir():
-        if (path / DAMAGED_DIRECTORY).exists():
+    if is_directory(path / "db"):
+        if is_present(path / DAMAGED_DIRECTORY):
             # The backfill after an earlier repair may not have read these rows yet.
             (path / DAMAGED_DIRECTORY).rename(path / "db" / EARLIER_DIRECTORY)
             sync_directory(path / "db")

@@ -22,7 +22,13 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.durable_files import disk_errors, store_error_of, sync_directory, write_all
+from ledger.storage.durable_files import (
+    disk_errors,
+    is_present,
+    store_error_of,
+    sync_directory,
+    write_all,
+)
 from ledger.storage.store import BodyReader
 
 SEGMENT_BYTES: Final = 64 << 20
@@ -113,7 +119,7 @@ class Segments:
             number, _, ending = name.partition(".")
             if ending == "seg" and number.isdecimal() and int(number) > last:
                 (self._directory / name).unlink()
-        if self.path(last).exists():
+        if is_present(self.path(last)):
             self._open_for_writing(last, end)
         sync_directory(self._directory)
 

@@ -46,6 +46,8 @@ class AsyncClient(BaseClient):
     ) -> None:
         """Validate the arguments without connecting."""
         super().__init__(url, token, genesis=genesis, timeout_s=timeout_s, retry_s=retry_s)
+        if url is None and ca_file is None:
+            ca_file = os.environ.get("LEDGERCTL_CA_FILE")
         self._http = AsyncioHttp(self._token, timeout_s=timeout_s, ca_file=ca_file)
 
     async def __aenter__(self) -> Self:

@@ -18,11 +18,14 @@ from ledgerd.client.nodes import Nodes
 PATH: Final = "/v1/records/follow"
 WAIT_S_MAX: Final = 20
 PAUSE_S: Final = 1.0
+BLOCK_MARK: Final = "."
+"""Joins the API's cursor and block, so that a program stores both in one value."""
 
 
 class _Page(msgspec.Struct):
     records: list[dict[str, Any]]
     cursor: str
+    block: str = ""
 
 
 class RecordStream:
@@ -33,7 +36,7 @@ class RecordStream:
         if not isinstance(after, str | int | None):
             raise WrongArgument("invalid cursor", where="after", expected="a record's cursor", actual=after)
         self._nodes = nodes
-        self._cursor = str(after or 0)
+        self._cursor, _, self._block = str(after or 0).partition(BLOCK_MARK)
         self._wait_s = min(int(timeout_s / 2), WAIT_S_MAX)
         self._has_begun = False
 
@@ -41,9 +44,12 @@ class RecordStream:
         """Return the next records, possibly none. Raises NodeError; after the first answer, only for a lasting one."""
         # The first answer comes at once, and turns "now" into a cursor that survives a lost connection.
         wait_s = self._wait_s if self._has_begun else 0
-        request = Request(f"{PATH}?{urlencode({'after': self._cursor, 'wait_s': wait_s})}")
+        path = f"{PATH}?{urlencode({'after': self._cursor, 'wait_s': wait_s})}"
+        with_block = f"{path}&{urlencode({'block': self._block})}" if self._block else path
         try:
-            answer = yield from self._nodes.ask(request, is_lacking=_lacks_blocks)
+            answer = yield from self._nodes.ask(Request(with_block), is_lacking=_lacks_blocks)
+            if self._block and _is_block_unknown(answer):
+                answer = yield from self._nodes.ask(Request(path), is_lacking=_lacks_blocks)
         except (NoAnswer, Busy) as fault:
             if not self._has_begun:
                 raise
@@ -57,8 +63,19 @@ class RecordStream:
             if not wait_s:
                 yield Wait(PAUSE_S)
         self._has_begun = True
+        if page.block or page.cursor != self._cursor:
+            self._block = page.block
         self._cursor = page.cursor
+        for record in page.records:
+            if block := record.pop("block", ""):
+                record["cursor"] += BLOCK_MARK + block
         return list(map(FollowedRecord, page.records))
+
+
+def _is_block_unknown(answer: Answer) -> bool:
+    """Return whether a node has refused the parameter itself, as those of release 1.9 do."""
+    problem = (problem_of(answer.body) or {}) if answer.status == 400 else {}
+    return problem.get("field") == "block" and "unknown" in str(problem.get("detail"))
 
 
 def _lacks_blocks(answer: Answer) -> bool:

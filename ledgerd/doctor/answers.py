@@ -131,6 +131,7 @@ class PeerAnswer(msgspec.Struct, frozen=True):
     agent: str
     is_open_plaintext: bool
     link: LinkReport | None = None
+    key_id: str = ""
 
 
 class ProposalContent(msgspec.Struct, frozen=True):

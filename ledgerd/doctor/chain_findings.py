@@ -188,7 +188,8 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[DoctorFinding]
             ),
         )
     if not silent and not unheard:
-        yield _check_tolerance(best.status.sole_relay, voters=voters, tolerated=tolerated)
+        is_shared = voters > 1 or len(best.members or ()) > 1
+        yield _check_tolerance(best.status.sole_relay, voters=voters, tolerated=tolerated, is_shared=is_shared)
 
 
 def _advice_to_replace(answers: Answers, best: NodeAnswers, member_id: str) -> str:
@@ -210,11 +211,12 @@ def _advice_to_replace(answers: Answers, best: NodeAnswers, member_id: str) -> s
     )
 
 
-def _check_tolerance(sole_relay: str, *, voters: int, tolerated: int) -> DoctorFinding:
+def _check_tolerance(sole_relay: str, *, voters: int, tolerated: int, is_shared: bool) -> DoctorFinding:
     """Return what a chain can survive while all of its producers are voting."""
-    # A chain with a single producer is a trial, where nobody expects fault tolerance.
-    if not tolerated and voters > 1:
-        what = f"all {format_count(voters, 'producer')} are voting, {NO_TOLERANCE}"
+    # A chain with a single member is a trial or a carrier's own, and has nobody else who could stand for a seat.
+    if not tolerated and is_shared:
+        voting = f"all {voters} producers are voting" if voters > 1 else "the only producer is voting"
+        what = f"{voting}, {NO_TOLERANCE}"
         todo = (
             "If one goes down, finality stops for everyone. Ask more members to stand for a seat; at least "
             "four producers are needed"

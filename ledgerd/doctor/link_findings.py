@@ -27,6 +27,18 @@ def findings_of_links(node: NodeAnswers) -> Iterator[DoctorFinding]:
         yield good("links", node.name, f"no link is full, and the longest round trip is {max(round_trips_ms):,} ms")
 
 
+def check_endpoint(node: NodeAnswers, configured: str) -> Iterator[DoctorFinding]:
+    """Yield a warning if the chain tells newcomers another address for a candidate than its option ``endpoint``."""
+    key_ids_of_peers = {peer.key_id for peer in node.peers or ()}
+    for candidate in node.candidates or ():
+        # A member's candidate may be its other node.
+        is_this_node = candidate.member_id == node.status.member_id and candidate.key_id not in key_ids_of_peers
+        if is_this_node and configured and candidate.endpoint not in {"", configured}:
+            what = f"the chain has the endpoint {candidate.endpoint} for this node, but its option is {configured}"
+            todo = "Run ledgerctl candidate stand again. See docs/operate/network.md, Change a node's address"
+            yield warn("peers", node.name, what, todo)
+
+
 def _check_bans(node: NodeAnswers) -> Iterator[DoctorFinding]:
     # Without a quorum, a ban is why nothing becomes final.
     report = bad if node.status.sync.state == "alone" else warn

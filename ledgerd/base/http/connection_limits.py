@@ -9,7 +9,9 @@ Source: docs/operate/network.md, "Connection limits".
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
+import struct
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import chain
@@ -29,7 +31,9 @@ TLS_S: Final = 5.0
 LINGER_S: Final = 10.0
 """How long the rest of a request is still read, if the response was sent before the whole request had arrived."""
 STALLED_S: Final = 1.0
-"""On a full port, a new connection that has not completed the head of a request after this long makes room."""
+"""On a full port, a connection makes room if its request head or its reading has stalled for this long."""
+_SINCE_SENT: Final = struct.Struct("=44xI")
+"""Linux's ``tcp_info`` up to ``tcpi_last_data_sent``."""
 LOG_S: Final = 60.0
 """Interval at which a full port is logged."""
 
@@ -46,6 +50,7 @@ class PortLimits:
         header_bytes: longest single header of a request.
         headers_max: maximum number of headers.
         backlog: how many connections may wait to be accepted.
+        unread_s: how long a client may leave a response unread; 0: the system's limit.
     """
 
     silent_max: int = CONNECTIONS_MAX
@@ -55,6 +60,7 @@ class PortLimits:
     header_bytes: int = 8 * 1024
     headers_max: int = 128
     backlog: int = 128
+    unread_s: float = 60.0
 
 
 class PortListener:
@@ -82,7 +88,7 @@ class PortListener:
 
     async def open(self, server: web.Server, host: str, port: int, tls: ssl.SSLContext | None) -> asyncio.Server:
         """Listen on a port for ``server``, which runs the application. Raises OSError."""
-        return await start_listening(
+        listener = await start_listening(
             lambda: self._accept(server),
             host,
             port,
@@ -90,6 +96,10 @@ class PortListener:
             ssl_handshake_timeout=TLS_S if tls else None,
             backlog=backlog_allowed(self._limits.backlog),
         )
+        for each in listener.sockets:
+            # Connections inherit this. aiohttp itself would wait for ever for a client that does not read.
+            each.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(self._limits.unread_s * 1_000))
+        return listener
 
     def _accept(self, server: web.Server) -> asyncio.BaseProtocol:
         """Return the protocol object for a new connection. It closes the connection if all others are busy."""
@@ -127,7 +137,9 @@ class PortListener:
         return handler
 
     def _least_used(self, now_s: float) -> HttpConnection | None:
-        """Return the connection to close for a new one: a stalled request head, or else the longest idle one."""
+        """Return the connection to close for a new one: a stalled reader or request head, or the longest idle one."""
+        if (reader := next(filter(_has_stopped_reading, self._accepted_s), None)) is not None:
+            return reader
         stalled = (one for one in self._silent if now_s - self._accepted_s[one] >= STALLED_S)
         # A connection has no transport during its TLS handshake, and one that is still sending a response is not idle.
         candidates = chain(stalled, self._idle)
@@ -135,6 +147,9 @@ class PortListener:
 
     def _close(self, handler: HttpConnection) -> None:
         self._forget(handler)
+        if handler.transport is not None and handler.transport.get_write_buffer_size():
+            # Closing would wait until the client has read the rest.
+            handler.transport.abort()
         handler.force_close()
 
     def _forget(self, handler: HttpConnection) -> None:
@@ -172,6 +187,19 @@ class PortListener:
     def _note_idle(self, connection: HttpConnection) -> None:
         if connection in self._accepted_s:
             self._idle[connection] = None
+
+
+def _has_stopped_reading(connection: HttpConnection) -> bool:
+    """Return whether a response is waiting, of which the client has taken nothing for STALLED_S."""
+    transport = connection.transport
+    if transport is None or not transport.get_write_buffer_size():
+        return False
+    try:
+        info = transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _SINCE_SENT.size)
+    except OSError:
+        return True
+    (since_sent_ms,) = _SINCE_SENT.unpack(info)
+    return bool(since_sent_ms >= STALLED_S * 1_000)
 
 
 class _RefusedConnection(asyncio.Protocol):

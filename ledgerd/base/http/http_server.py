@@ -9,7 +9,6 @@ Source: docs/connect/agent.md, "HTTP responses".
 from __future__ import annotations
 
 import asyncio
-import socket
 import ssl
 from collections.abc import Callable
 from functools import partial
@@ -29,11 +28,9 @@ from ledgerd.base.runtime.listeners import stop_listening
 HEAD_BYTES_MAX: Final = 16 * 1024
 """Maximum size of the URL and all headers together."""
 HEADERS_MAX: Final = 64
-LIMITS: Final = PortLimits(line_bytes=HEAD_BYTES_MAX, header_bytes=HEAD_BYTES_MAX, backlog=512)
+LIMITS: Final = PortLimits(line_bytes=HEAD_BYTES_MAX, header_bytes=HEAD_BYTES_MAX, backlog=512, unread_s=30)
 BODIES_BYTES_MAX: Final = 128 * 1024 * 1024
 """Maximum size of all request bodies in memory."""
-UNREAD_MS: Final = 30_000
-"""How long a client may leave a response unread."""
 
 
 class Application(Protocol):
@@ -73,9 +70,6 @@ class HttpServer:
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
         """Listen; return the port, which the system chooses if ``port`` is 0. Raises OSError."""
         self.listener = await self._port.open(self._server, host, port, tls)
-        for each in self.listener.sockets:
-            # Connections inherit this. aiohttp itself would wait for ever for a client that does not read.
-            each.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNREAD_MS)
         return int(self.listener.sockets[0].getsockname()[1])
 
     async def close(self, timeout_s: float) -> None:

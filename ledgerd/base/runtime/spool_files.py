@@ -12,7 +12,7 @@ import msgspec
 
 from ledger.errors import StoreDamaged, StoreVersion
 from ledger.storage import data_directory
-from ledger.storage.durable_files import replace_file, sync_directory
+from ledger.storage.durable_files import is_present, replace_file, sync_directory
 
 ID_BYTES: Final = 16
 COPIES_SUFFIX: Final = "-copies"
@@ -58,8 +58,8 @@ def lock_spool(directory: Path) -> int:
 def check_or_write_format(directory: Path) -> None:
     """Check the format version of a spool, or write that of a new one. Raises StoreVersion, StoreDamaged, OSError."""
     path = directory / "FORMAT"
-    if not path.exists():
-        if (directory / RESTORING).exists():
+    if not is_present(path):
+        if is_present(directory / RESTORING):
             hint = "Run ledgerctl restore again"
             raise StoreDamaged("the restore from a backup did not finish", where=str(directory), hint=hint)
         if any(directory.glob("*.seg")):

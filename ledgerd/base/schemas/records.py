@@ -92,6 +92,8 @@ class FollowedRecord(FoundRecord, gc=False):
 
     cursor: str = ""
     """Pass it as `after` to any node of the chain, to continue with the next record."""
+    block: str = ""
+    """The first digits of its block's ID. Pass them as `block` together with the cursor."""
 
 
 class FollowedRecords(Struct):
@@ -102,6 +104,8 @@ class FollowedRecords(Struct):
     """Where this page ends, which may be after its last record. Pass it as `after` for the next page."""
     final_height: Count
     """The node's latest final block."""
+    block: str = ""
+    """Pass it as `block` together with `cursor`; empty if the node lacks that block."""
 
 
 class SearchedBlocks(Struct, kw_only=True):

@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, cast
 import msgspec
 from aiohttp import hdrs, web
 from msgspec.structs import replace
-from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client.exposition import choose_encoder
 
 from ledgerd.base.http.access import host_check_middleware
 from ledgerd.base.http.errors import NotFound, Unauthorized
@@ -198,8 +198,9 @@ async def get_metrics(request: web.Request) -> web.Response:
     if "settle-read" not in (roles or ()):
         # Every amount has a currency.
         metrics = [each for each in metrics if not any("currency" in sample.labels for sample in each.samples)]
-    body = await asyncio.to_thread(generate_latest, cast("Any", SimpleNamespace(collect=lambda: metrics)))
-    return web.Response(body=body, headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
+    encode, content_type = choose_encoder(request.headers.get(hdrs.ACCEPT, ""))
+    body = await asyncio.to_thread(encode, cast("Any", SimpleNamespace(collect=lambda: metrics)))
+    return web.Response(body=body, headers={hdrs.CONTENT_TYPE: content_type})
 
 
 async def _add_slash(request: web.Request) -> web.StreamResponse:

@@ -25,7 +25,13 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.chain_settings import read_platform
 from ledgerd.carrier.upkeep.erasures.service.prices import keep_prices
 from ledgerd.carrier.upkeep.erasures.standalone_node import erase_from_stopped
-from ledgerd.carrier.upkeep.erasures.whole_carrier import CarrierErasure, ErasureReport, ErasureRequest, places_of
+from ledgerd.carrier.upkeep.erasures.whole_carrier import (
+    CarrierErasure,
+    ErasureReport,
+    ErasureRequest,
+    accept_books,
+    places_of,
+)
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
@@ -54,6 +60,10 @@ def erase(
     is_check: Annotated[
         bool, typer.Option("--verify", help="Change nothing, and exit with status 0 only if no data is left.")
     ] = False,
+    accepts_books: Annotated[
+        bool,
+        typer.Option("--accept-books", help="Accept, once, that the present books keep any numbers in their texts."),
+    ] = False,
     home: Home = None,
     as_json: Json = False,
 ) -> None:
@@ -64,6 +74,10 @@ def erase(
     The exit status is 1 if any data remains, also on a standby, or if there was nothing to erase.
     """
     node = open_plain_node(home)
+    if accepts_books and node is None:
+        carrier = Carrier.open(home)
+        with keep_owner(carrier.path):
+            accept_books(carrier)
     erase_from = partial(_erase_from_carrier, Carrier.open(home)) if node is None else partial(_erase_from_node, node)
     text = sys.stdin.readline().strip() if subject == "-" else subject
     report = erase_from(ErasureRequest(text, reason, is_dry or is_check))

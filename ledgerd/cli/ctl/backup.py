@@ -286,6 +286,8 @@ def _plan_backup(
     contents = [f"standby {home}" for home in standbys]
     if found.roots:
         contents.append(f"{' '.join(map(str, found.roots))} ({parts})")
+    if any(is_governance_key(file) and file.suffix == ".pem" for file in found.files):
+        contents.append("including the governance key, which belongs offline")
 
     def write(file: IO[bytes]) -> list[StoreDamaged]:
         with _hold_standby(standbys) as finished:

@@ -23,6 +23,7 @@ from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import EXIT_STATUS, DoctorFinding, Level, worst_level
 from ledgerd.doctor.gather import START_HINT, gather
+from ledgerd.doctor.link_findings import check_endpoint
 from ledgerd.remote.certificate_errors import explain_certificate_error
 from ledgerd.setup.carrier_location import (
     DEFAULT_NODE_HOME,
@@ -102,6 +103,7 @@ def doctor(
         findings += _examine_certificates(addresses)
         if node is not None:
             findings = _with_node_files(findings, node)
+            findings += (one for each in answers.nodes for one in check_endpoint(each, node.config.endpoint))
     if not (is_service or names_addresses) and is_packaged_default(home):
         typer.echo(f"Not examined: the service on this machine. For that, add --home {PACKAGED_HOME}", err=True)
     elif not (is_service or names_addresses) and (advice := explain_closed_home(home)):

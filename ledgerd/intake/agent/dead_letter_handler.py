@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -47,6 +48,8 @@ RETRY_BATCH_SIZE: Final = 250
 """The most dead letters that are retried with the same disk syncs. On the carrier's chain, they share a transaction."""
 RETRY_BATCH_BYTES: Final = 16 * 1024 * 1024
 """The size at which a batch ends earlier, so that a spool's writer has room for it."""
+REWRITE_PAUSE_FACTOR: Final = 20
+"""Rewriting the file takes at most one part in so many of the time."""
 FUTURE_SCAN_INTERVAL_MS: Final = 10_000
 """The shortest time between two searches for calls whose end is no longer in the future."""
 
@@ -92,6 +95,7 @@ class DeadLetterHandler:
         self._earliest_end_ms: float = 0
         """No dead letter that ends in the future ends before this."""
         self._scanned_ms = 0
+        self._rewrite_due_s = 0.0
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="dead-letters")
         self._log = structlog.get_logger().bind(part="agent")
 
@@ -149,7 +153,7 @@ class DeadLetterHandler:
     async def retry_marked(self) -> None:
         """Retry the dead letters that are marked for it, at intervals until cancelled."""
         while True:
-            await poll_until(lambda: len(self._letters), RETRY_POLL_INTERVAL_S)
+            await poll_until(lambda: len(self._letters) or self._letters.has_closed, RETRY_POLL_INTERVAL_S)
             with self.failed_jobs.attempt(
                 "retrying dead letters", LedgerError, self._log.error, "dead letters: retry failed"
             ):
@@ -159,6 +163,14 @@ class DeadLetterHandler:
                 for batch in _in_batches(retries):
                     async with self.retrying:
                         await self._retry(batch)
+                await self._in_thread(self._remove_closed)
+
+    def _remove_closed(self) -> None:
+        """Rewrite the file without closed letters. A large file is rewritten less often."""
+        began_s = time.monotonic()
+        if self._letters.has_closed and began_s >= self._rewrite_due_s:
+            self._letters.compact()
+            self._rewrite_due_s = began_s + REWRITE_PAUSE_FACTOR * (time.monotonic() - began_s)
 
     async def reload(self) -> None:
         """Read what others have added to the file. Raises StoreError."""

@@ -18,6 +18,7 @@ from typing import Any, Final
 from ledger.errors import ConfigError, StoreFull
 from ledger.state.erasures import REQUEST
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.cdr.numbers import ANONYMOUS
 from ledgerd.intake.vault.dispute_holds import DisputeHolds
@@ -234,7 +235,7 @@ class VaultEraser:
                 number = db.execute(
                     """INSERT INTO shredding (kind, what, reason, time_ms, up_to, state)
                     VALUES (?, ?, ?, ?, 0, 'asked')""",
-                    (kind, month, reason, now_ms),
+                    (kind, month, mask_telephone_numbers(reason), now_ms),
                 ).lastrowid
                 assert number is not None
                 save_rule(db, number, rule)

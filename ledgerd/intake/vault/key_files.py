@@ -38,7 +38,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull
-from ledger.storage.durable_files import replace_file, sync_directory
+from ledger.storage.durable_files import is_present, replace_file, sync_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.intake.vault.hash_index import HashIndex, Notify
 from ledgerd.intake.vault.index_runs import MARK_BYTES
@@ -220,8 +220,9 @@ class KeyFile:
 
     def erase(self, names: set[bytes]) -> int:
         """Erase the keys with these names, durably; return how many existed."""
-        if not self.path.exists():
-            return 0
+        with _file_errors(self.path):
+            if not is_present(self.path):
+                return 0
         gone = set(map(line_number_in, self._lines.with_names(names)))
         if gone:
             # A crash after this leaves keys that are not in the index. The erasure finds them by name when it resumes.
@@ -240,8 +241,8 @@ class KeyFile:
         self._replace([])
 
     def _append(self, data: bytes, offset: int) -> None:
-        is_new = not self.path.exists()
         with _file_errors(self.path):
+            is_new = not is_present(self.path)
             handle = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
             try:
                 # Remove an incomplete line after ``offset``, which a crash during a write may have left.
@@ -313,7 +314,7 @@ class _KeyLines:
             return self._layout
         with _file_errors(self._path):
             layout = layout_of(self._path)
-            if self._path.exists() and self._path.stat().st_size >= layout.size:
+            if is_present(self._path) and self._path.stat().st_size >= layout.size:
                 self._layout = layout
         return layout
 
@@ -322,7 +323,7 @@ class _KeyLines:
         self._layout = None
 
     def last_position(self) -> int:
-        return self._path.stat().st_size // self.layout.size if self._path.exists() else 0
+        return self._path.stat().st_size // self.layout.size if is_present(self._path) else 0
 
     def keys_between(self, first: int, last: int) -> Iterator[tuple[int, bytes]]:
         subjects = (subject for chunk in _chunks(self._path, first - 1) for subject in chunk.subjects)
@@ -421,7 +422,7 @@ def save_missing_lengths(directory: Path) -> None:
     """Save the length of each key file that has none, as after a restore or an upgrade."""
     for key_file in directory.glob("keys-*.jsonl"):
         with suppress(OSError):
-            if not _length_path(key_file).exists():
+            if not is_present(_length_path(key_file)):
                 line_bytes = layout_of(key_file).size
                 _save_length(key_file, key_file.stat().st_size // line_bytes * line_bytes)
 

@@ -86,6 +86,10 @@ class PrivateView:
         """Return the complete private part, None if a field was erased."""
         return None if self.erased else PrivatePart([self.fields[name] for name in PRIVATE_FIELDS])
 
+    def may_belong_to(self, commitment: bytes) -> bool:
+        """Return False if these fields are known not to be those that a record commits to."""
+        return self.leaves is None or merkle.root(self.leaves) == commitment
+
     def is_lost(self, name: str) -> bool:
         """Return whether a field is gone without an erasure that the vault knows."""
         return name in self.erased and self.erased[name] is None

@@ -27,6 +27,7 @@ from ledgerd.intake.vault.key_files import check_key_file_lengths
 from ledgerd.node.backup.backup_file import FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
 from ledgerd.node.backup.files_to_copy import Row
 from ledgerd.node.backup.live_backup import BackupSource, open_backup_source
+from ledgerd.node.backup.restored_height import restored_height_rows
 from ledgerd.setup.data_directory import STORE, permit_creation
 
 _START_FILES: Final = frozenset({"FORMAT", "carrier.toml"})
@@ -154,7 +155,7 @@ def finish_store(directory: Path) -> None:
         return
     store = LevelStore(directory)
     try:
-        store.write(WriteBatch(signing_wait_rows(store)))
+        store.write(WriteBatch([*signing_wait_rows(store), *restored_height_rows(store)]))
     finally:
         store.close()
 

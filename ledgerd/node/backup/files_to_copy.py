@@ -17,7 +17,7 @@ from typing import Final
 
 from ledger.codec import Count, Wire, encode
 from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.durable_files import disk_errors, read_if_present, replace_file
+from ledger.storage.durable_files import disk_errors, is_directory, is_present, read_if_present, replace_file
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
@@ -186,7 +186,7 @@ def read_spool_path(directory: Path) -> Path | None:
     spool = Path(os.fsdecode(path))
     # In a carrier's directory that was moved, or is mounted elsewhere, the path is that of the original.
     chain = directory.absolute().parent
-    is_of_carrier = (chain / "chain.toml").exists() and spool.parts[-3:-1] == ("chains", chain.name)
+    is_of_carrier = is_present(chain / "chain.toml") and spool.parts[-3:-1] == ("chains", chain.name)
     return chain / spool.name if is_of_carrier else spool
 
 
@@ -205,10 +205,14 @@ def list_files(directory: Path, into: str, pattern: str) -> list[FileToCopy]:
     into: folder in the backup.
     """
     found = []
-    for path in sorted(directory.glob(pattern)):
+    # Not ``glob``, which takes a directory that cannot be read for an empty one.
+    entries = []
+    with contextlib.suppress(FileNotFoundError):
+        entries = sorted(entry for entry in directory.iterdir() if entry.match(pattern))
+    for path in entries:
         if path.is_symlink():
             continue
-        if path.is_dir():
+        if is_directory(path):
             found += list_files(path, f"{into}/{path.name}", "*")
             continue
         # Files of a spool are deleted once their CDRs were delivered.

@@ -15,7 +15,7 @@ from typing import Final
 
 from ledger.errors import ConfigError
 from ledger.genesis import genesis_from_json
-from ledger.storage.durable_files import replace_file
+from ledger.storage.durable_files import is_directory, is_present, is_regular_file, replace_file
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
@@ -71,11 +71,11 @@ class Installation:
         self._names = dict[Path, PurePosixPath]()
         """The name in the backup of each directory, by its real path."""
         for directory in sorted(directories, key=lambda path: len(path.resolve().parts)):
-            if not directory.is_dir():
+            if not is_directory(directory):
                 raise ConfigError("no such directory", where=str(directory))
             self._add_root(directory)
         for spool in filter(None, map(read_spool_path, self.nodes)):
-            if spool.is_dir():
+            if is_directory(spool):
                 self._add_root(spool)
             self.agents = [agent for agent in self.agents if agent.resolve() != spool.resolve()]
 
@@ -99,21 +99,21 @@ class Installation:
         if kind == "node":
             self.nodes.append(directory)
             skipped += _NOT_PLAIN_IN_NODE
-        elif (directory / SETTLEMENT_DATABASE).is_file():
+        elif is_regular_file(directory / SETTLEMENT_DATABASE):
             self.settlements.append(directory)
             skipped += _NOT_PLAIN_IN_SETTLEMENT
-        elif (directory / "vault.sqlite").is_file():
+        elif is_regular_file(directory / "vault.sqlite"):
             # A vault outside its agent's spool. Its indexes are rebuilt, and must not outlive erasures.
             skipped += ["index-*", "length-*"]
-        elif (directory / SCHEDULE_FILE).is_file():
+        elif is_regular_file(directory / SCHEDULE_FILE):
             skipped += [f"{SCHEDULE_FILE}-journal", f".{SCHEDULE_FILE}.*"]
         skipped += self._read_first(directory)
         for entry in sorted(directory.iterdir()):
             if any(fnmatch(entry.name, pattern) for pattern in skipped):
                 continue
-            if entry.is_dir():
+            if is_directory(entry):
                 self._search(entry, name / entry.name)
-            elif entry.is_file():
+            elif is_regular_file(entry):
                 self.files.append(entry)
             elif entry.is_symlink():
                 hint = "Mount the disk that the link points to, or delete the link"
@@ -151,16 +151,16 @@ def kind_of(directory: Path) -> str:
     with suppress(FileNotFoundError, NotADirectoryError, IsADirectoryError):
         if (directory / "FORMAT").read_bytes() == FORMAT_LINE.encode():
             return "agent"
-        if any((directory / name).exists() for name in ("db", "segments", SOCKET_NAME)):
+        if any(is_present(directory / name) for name in ("db", "segments", SOCKET_NAME)):
             return "node"
     return ""
 
 
 def has_no_peer(directory: Path) -> bool:
     """Return whether a node's chain is closed, or is a carrier's chain that it founded alone. Raises OSError."""
-    if (directory / CLOSED_FILE).exists():
+    if is_present(directory / CLOSED_FILE):
         return True
-    is_of_carrier = directory.with_name("chain.toml").exists()
+    is_of_carrier = is_present(directory.with_name("chain.toml"))
     return is_of_carrier and len(genesis_from_json(directory.with_name("genesis.json").read_bytes()).members) == 1
 
 

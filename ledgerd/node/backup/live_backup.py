@@ -30,7 +30,7 @@ from typing import BinaryIO, Final
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError
 from ledger.storage import data_directory
-from ledger.storage.durable_files import disk_errors, store_error_of
+from ledger.storage.durable_files import disk_errors, is_regular_file, store_error_of
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_log_repair import has_zeroed_page
 from ledgerd.base.runtime.control_socket import SOCKET_NAME, listening, socket_address
@@ -289,7 +289,7 @@ def _lock_spool(spool: Path, note: Path) -> int:
 
     note: the file that contains the path of the spool, to name it in the error.
     """
-    if not (spool / "FORMAT").is_file():
+    if not is_regular_file(spool / "FORMAT"):
         raise StoreError(
             "the spool directory of this node's agent is missing",
             where=str(spool),

@@ -20,6 +20,7 @@ from typing import Final
 
 from ledger.errors import ConfigError, StoreLocked
 from ledger.storage import data_directory
+from ledger.storage.durable_files import is_directory
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.node.backup.files_to_copy import read_spool_path
@@ -51,7 +52,7 @@ class VolumeSnapshot:
         self.links: dict[Path, Path] = {}
         self.outside: dict[Path, Path] = {}
         for top in tops:
-            if not top.is_dir():
+            if not is_directory(top):
                 raise ConfigError("no such directory", where=str(top))
             self._add(top.relative_to(self.root))
         for name in [name for name, status in self.entries.items() if stat.S_ISLNK(status.st_mode)]:

@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO, NamedTuple
 
 from ledger.errors import StoreDamaged
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_regular_file
 from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, scratch_stem
 from ledgerd.node.backup.backup import copy_source, finish_store, mark_gaps, restore_rows, restoring, write_member
 from ledgerd.node.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter, Root
@@ -57,7 +57,7 @@ def write_whole_backup(
     if finished is not None:
         copy_name = PurePosixPath(str(len(roots)))
         names = {path: str(copy_name / path.relative_to(finished.folder)) for path in finished.folder.rglob("*")}
-        copied_files = {path: names[path] for path in sorted(names) if path.is_file()}
+        copied_files = {path: names[path] for path in sorted(names) if is_regular_file(path)}
         nodes += [names[path] for path in finished.folder.glob("chains/*/data")]
         roots.append(finished.root)
     # After a restore, CDRs are resent from the time of the oldest part.

@@ -9,6 +9,7 @@ Source: docs/spec/consensus.md, "Changing the rules".
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -39,6 +40,9 @@ from p2p.messages import DecisionConsents
 from p2p.peer_scores import PeerId
 
 DECISIONS_ROW: Final = KeySpace.META.value + b"decisions"
+DISPLACED_ROW: Final = KeySpace.META.value + b"displaced-decisions"
+MEMBER_DISPLACED_MAX: Final = 256
+"""How many of a member's withdrawn decisions are remembered besides those in a message, so that none fills the disk."""
 MEMBER_WITHDRAWALS_MAX: Final = 4
 """Maximum number of withdrawals by one member for a decision, each with another key: all signatures are verified."""
 MEMBER_DECISIONS_MAX: Final = 2
@@ -90,6 +94,13 @@ class DecisionStore:
     def _load(self) -> None:
         """Load the decisions from disk."""
         self.known = {}
+        self._displaced: dict[bytes, OpenDecision] = {}
+        """Open decisions with withdrawals, for which a message has no room; the latest last."""
+        with suppress(LedgerError):
+            for one in decode(self._store.get(DISPLACED_ROW) or encode([]), list[DecisionConsents]):
+                withdrawals = {signed.key_id: signed.signature for signed in one.withdrawals}
+                decision_id = decision_id_of(self._engine.chain_id, one.decision)
+                self._displaced[decision_id] = OpenDecision(one.decision, withdrawals=withdrawals)
         data = self._store.get(DECISIONS_ROW)
         with suppress(LedgerError):
             # Lost decisions are received again from peers.
@@ -132,14 +143,20 @@ class DecisionStore:
         Raises EncodingError or BadSignature for invalid ones.
         """
         before = {decision_id: self._count_signatures(known) for decision_id, known in self.known.items()}
+        displaced_before = {decision_id: len(each.withdrawals) for decision_id, each in self._displaced.items()}
         for one in decisions:
             # [REJECT] The parts of a decision fit together
             check_decision(one.decision)
             self._add_decision(one)
         self._remove_closed()
         after = {decision_id: self._count_signatures(known) for decision_id, known in self.known.items()}
-        if after != before:
+        displaced_after = {decision_id: len(each.withdrawals) for decision_id, each in self._displaced.items()}
+        if after != before or displaced_after != displaced_before:
             self._rows = [(DECISIONS_ROW, encode(self.as_messages()))]
+            if displaced_before or displaced_after:
+                displaced = self._displaced.values()
+                stored = [DecisionConsents(each.decision, [], _signatures(each.withdrawals), 0) for each in displaced]
+                self._rows.append((DISPLACED_ROW, encode(stored)))
         return any(size != before.get(decision_id) for decision_id, size in after.items())
 
     async def add_and_write(
@@ -208,7 +225,7 @@ class DecisionStore:
 
     def _add_decision(self, received: DecisionConsents) -> None:
         decision_id = decision_id_of(self._engine.chain_id, received.decision)
-        known = self.known.get(decision_id) or OpenDecision(received.decision)
+        known = self.known.get(decision_id) or self._displaced.get(decision_id) or OpenDecision(received.decision)
         for withdrawal in received.withdrawals:
             member_id = self._member_of_new_signature(withdrawal, known.withdrawals)
             if member_id is None or known.count_withdrawals(self.state, member_id) >= MEMBER_WITHDRAWALS_MAX:
@@ -223,7 +240,11 @@ class DecisionStore:
                 continue
             self._check_signature(consent, decision_id)
             known.consents[consent.key_id] = consent.signature
-        if known.consents or known.withdrawals:
+        was_displaced = self._displaced.pop(decision_id, None) is not None
+        if was_displaced and any(consent.key_id in known.withdrawals for consent in received.consents):
+            # The sender has missed the withdrawal, which therefore gets a place in the next message.
+            self.known = {decision_id: known} | self.known
+        elif known.consents or known.withdrawals:
             self.known[decision_id] = known
 
     def _member_of_new_signature(self, signed: KeySignature, stored: dict[bytes, bytes]) -> str | None:
@@ -254,7 +275,21 @@ class DecisionStore:
             kept[decision_id] = known
             for name in members:
                 wanted_by[name] = wanted_by.get(name, 0) + 1
+        for decision_id, known in self.known.items():
+            if decision_id not in kept and known.withdrawals:
+                self._displaced[decision_id] = OpenDecision(known.decision, withdrawals=known.withdrawals)
         self.known = kept
+        self._forget_displaced()
+
+    def _forget_displaced(self) -> None:
+        """Forget the withdrawals of decisions that have lapsed, and a member's oldest ones beyond its limit."""
+        keys = self.state.keys
+        counts = Counter[str]()
+        for decision_id, displaced in reversed(list(self._displaced.items())):
+            members = {keys[key_id].member_id for key_id in displaced.withdrawals if key_id in keys}
+            counts.update(members)
+            if all(counts[name] > MEMBER_DISPLACED_MAX for name in members) or not self._is_open(displaced.decision):
+                del self._displaced[decision_id]
 
     def _rank(self, decision_id: bytes, decision: OpenDecision) -> tuple[bool, int, bytes]:
         """Return a sort key that puts the decisions with the most support first."""

@@ -5,19 +5,25 @@ import gzip
 import json
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import urllib.request
+from contextlib import closing
 from datetime import UTC, datetime
 from itertools import islice
 
 import pytest
+from harness.earlier_releases import RELEASES
 from harness.warm_start import run_program
 
+from ledger.storage.leveldb import LevelStore
 from ledgerd import AsyncClient, Client, NotFound
+from ledgerd.node.backup.restored_height import read_restored_height
 from tests.carrier_kit import free_addresses
 from tests.integration.node.joined_kit import JoinedNode
-from tests.integration.node.recording_kit import END_S, KAMAILIO, cdr
+from tests.integration.node.recording_kit import END_S, KAMAILIO, RecordingNode, cdr
+from tests.unpacking import install_release
 
 CALLER = "+442079460007"
 BAD = {"mos_avg": "3.597", "loss_avg": "8", "jitter_avg": "30", "rtt_avg": "120000"}
@@ -64,6 +70,38 @@ def test_a_follower_gets_each_record_once_across_a_kill_of_the_node(tmp_path):
         assert asyncio.run(resume()) == got[3]
         with pytest.raises(NotFound, match="another chain"):
             next(client_of(node).follow_records(after="0" * 16 + got[0].cursor[16:]))
+
+
+def test_a_follower_is_told_where_to_resume_if_its_block_is_gone(tmp_path):
+    with JoinedNode(tmp_path) as node:
+        submit(node.start(), [1])
+        node.succeed("backup", "node.backup")
+        submit(node, [2])
+        kept, lost = islice(client_of(node).follow_records(), 2)
+        node.kill()
+        shutil.rmtree(node.home)
+        assert run_program("ledgerd.cli.ledgerctl", "restore", tmp_path / "node.backup").returncode == 0
+        client = client_of(node.start())
+        # The restored node seals nothing for an epoch, so this stands for a reader of another block at that height.
+        with pytest.raises(NotFound, match="no longer has this block") as caught:
+            next(client.follow_records(after=f"{kept.cursor.partition('.')[0]}.{lost.cursor.partition('.')[2]}"))
+        assert caught.value.problem["expected"] == str(kept.height - 1)
+        assert read_restored_height_of(node) in range(kept.height, lost.height)
+
+
+def read_restored_height_of(node):
+    node.kill()
+    with closing(LevelStore(node.home / "data")) as store:
+        return read_restored_height(store)
+
+
+def test_a_follower_drops_the_block_for_a_node_of_release_1_9(tmp_path):
+    with RecordingNode(tmp_path) as node:
+        node.start(release=install_release(RELEASES["1.9.0"], tmp_path / "program"))
+        assert node.ask(KAMAILIO, [cdr(1), cdr(2)])[0] == 201
+        with Client(node.api, node.token) as client:
+            first, second = islice(client.follow_records(), 2)
+            assert next(client.follow_records(after=f"{first.cursor}.{'0' * 16}")) == second
 
 
 def test_a_node_that_is_behind_the_cursor_waits(node):

@@ -31,7 +31,7 @@ DAMAGES = {
 }
 REBUILT = ("*LOCK", "*/db/LOG", "*data/records/*", "*/vault/length-*", "*/vault/index-*")
 DISPENSABLE = {
-    "node": (*REBUILT, "*.pub", "data/spool/cursor", "data/spool/id"),
+    "node": (*REBUILT, "*.pub", "*.has-data", "data/spool/cursor", "data/spool/id"),
     "carrier": (
         *REBUILT,
         *("agent-copies/*", "agent/cursor", "agent/id", "trunks.history", "traffic-sums.duckdb"),

@@ -9,13 +9,14 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 
 
 @contextmanager
 def read_sqlite(path: Path) -> Iterator[sqlite3.Connection]:
     """Yield a connection that neither changes nor creates a file there. Raises sqlite3.Error, OSError."""
-    logs = [log for suffix in ("-wal", "-journal") if (log := Path(f"{path}{suffix}")).exists() and log.stat().st_size]
+    logs = [log for suffix in ("-wal", "-journal") if is_present(log := Path(f"{path}{suffix}")) and log.stat().st_size]
     if not logs:
         with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as db:
             yield db

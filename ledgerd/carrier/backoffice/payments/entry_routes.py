@@ -40,7 +40,7 @@ from ledgerd.carrier.billing.books.balances import compute_balances
 from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.monthly_fees import end_fee, last_days, start_fee
 from ledgerd.carrier.billing.books.movements import entry_movement
-from ledgerd.carrier.billing.books.records import Entry, MonthlyFee
+from ledgerd.carrier.billing.books.records import Entry, MonthlyFee, masked_reference
 from ledgerd.carrier.billing.books.replay import AccountKey
 from ledgerd.carrier.billing.books.requests import EntryRequest, MonthlyFeeRequest, ShortText, choose_currency
 from ledgerd.carrier.billing.books.views import HeldAmount, MonthlyFeeView, OwnFigure, StatementOfAccount
@@ -98,9 +98,11 @@ class _FigureQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     currency: str = ""
 
 
-def _describe_entry(books: CarrierBooks, entry: Entry, *, is_new: bool) -> RecordedEntry:
+def _describe_entry(books: CarrierBooks, entry: Entry, typed: str, *, is_new: bool) -> RecordedEntry:
+    """typed: the reference, or the reason of the reversal, as the request had it."""
     reversal = books.reversals.get(entry.id)
-    typed, shown = (reversal.reason, reversal.shown_reason) if reversal else (entry.reference, entry.shown_reference)
+    typed = typed.strip()
+    shown = mask_telephone_numbers(typed) if reversal else masked_reference(entry.kind, typed)
     return RecordedEntry(
         id=entry.id,
         partner=entry.partner,
@@ -207,7 +209,7 @@ async def post_entry(request: web.Request) -> RecordedEntry:
         entry, is_new = keeper.books.enter(
             lambda books: make_adjustment(books, asked, author, currencies, open_periods)
         )
-    recorded = _describe_entry(keeper.book_due_entries(), entry, is_new=is_new)
+    recorded = _describe_entry(keeper.book_due_entries(), entry, asked.reference, is_new=is_new)
     warnings = warn_of_unbooked_invoice(entry, keeper.disputed_invoices(asked.partner))
     return msgspec.structs.replace(recorded, warnings=[*recorded.warnings, *warnings])
 
@@ -219,8 +221,9 @@ async def post_entry_reversal(request: web.Request) -> RecordedEntry:
     before = request.app[MONEY].books.read()
     if (entry := before.entries.get(entry_id)) is None:
         raise NotFound("no such entry", where="entry_id", actual=entry_id)
-    books = await reverse_entry(request, entry, bearer.name)
-    return _describe_entry(books, entry, is_new=entry_id not in before.reversals)
+    asked = await read_json(request, ReversalRequest)
+    books = await reverse_entry(request, entry, asked, bearer.name)
+    return _describe_entry(books, entry, asked.reason, is_new=entry_id not in before.reversals)
 
 
 async def post_monthly_fee(request: web.Request) -> MonthlyFees:

@@ -144,9 +144,8 @@ async def post_payment(request: web.Request) -> RecordedPayment:
     return RecordedPayment(describe_payment(keeper.books.read(), payment), is_new)
 
 
-async def reverse_entry(request: web.Request, entry: Entry, token: str) -> CarrierBooks:
-    """Reverse an entry for the reason in a request's body, and return the books."""
-    asked = await read_json(request, ReversalRequest)
+async def reverse_entry(request: web.Request, entry: Entry, asked: ReversalRequest, token: str) -> CarrierBooks:
+    """Reverse an entry, and return the books."""
     author = author_of(token, asked.person)
     keeper = request.app[MONEY]
     # A closing that the books do not have yet comes before this reversal.
@@ -163,7 +162,8 @@ async def post_reversal(request: web.Request) -> PaymentEntry:
     payment = request.app[MONEY].books.read().entries.get(payment_id)
     if payment is None or payment.kind != "payment":
         raise NotFound("no such payment", where="payment_id", actual=payment_id)
-    return describe_payment(await reverse_entry(request, payment, bearer.name), payment)
+    asked = await read_json(request, ReversalRequest)
+    return describe_payment(await reverse_entry(request, payment, asked, bearer.name), payment)
 
 
 async def post_terms(request: web.Request) -> TermsRequest:

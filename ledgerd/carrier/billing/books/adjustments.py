@@ -10,9 +10,10 @@ from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.carrier.billing.books.balances import Balances, compute_balances
 from ledgerd.carrier.billing.books.books import CarrierBooks
-from ledgerd.carrier.billing.books.records import FEES_AND_NOTES, Entry, Party, Reversal, Share
+from ledgerd.carrier.billing.books.records import FEES_AND_NOTES, Entry, Party, Reversal, Share, masked_reference
 from ledgerd.carrier.billing.books.replay import AccountKey
 from ledgerd.carrier.billing.books.requests import (
     FIRST_DATE,
@@ -75,7 +76,7 @@ def make_adjustment(
     currencies: those of the account.
     open_periods: as for ``compute_balances``, so that a write-off clears what its period shows.
     """
-    reference = require_text(request.reference, "reference")
+    reference = masked_reference(request.kind, require_text(request.reference, "reference"))
     day = check_date(request.date, author)
     account = AccountKey(request.partner, choose_currency(request.currency, currencies))
     creditor = _creditor_of(request)
@@ -140,8 +141,8 @@ def warn_of_unbooked_invoice(entry: Entry, disputed: Iterable[DisputedInvoice]) 
 def warn_of_number(typed: str, shown: str) -> list[str]:
     """Return a warning if a reason is not shown as it was typed."""
     warning = (
-        f"The text appears to contain a telephone number, and is shown as “{shown}”. The books retain the number, "
-        "even after an erasure. Write a document's number as #2027000123."
+        f"The text appears to contain a telephone number, and is stored as “{shown}”. Write a document's number as "
+        "#2027000123."
     )
     return [] if shown == typed else [warning]
 
@@ -318,7 +319,7 @@ def make_reversal(
     reversal = Reversal(
         entry_id=entry.id,
         day=_reversal_day(entry, author, returned_on),
-        reason=require_text(reason, "reason"),
+        reason=mask_telephone_numbers(require_text(reason, "reason")),
         is_mistake=entry.kind == "payment" and returned_on is None,
         actor=author.actor,
         time_ms=author.time_ms,

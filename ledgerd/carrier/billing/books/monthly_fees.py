@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
+from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.carrier.billing.books.adjustments import accepted_invoices, charge_by, make_reversal
 from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.facts import AccountFacts
@@ -44,7 +45,7 @@ def start_fee(
         currency=currency,
         face_amount=parse_money(request.amount, currency),
         creditor=request.creditor,
-        reference=require_text(request.reference, "reference"),
+        reference=mask_telephone_numbers(require_text(request.reference, "reference")),
         first_day=first_day,
         actor=author.actor,
         time_ms=author.time_ms,

@@ -39,6 +39,11 @@ class Share(msgspec.Struct, frozen=True):
     amount: int
 
 
+def masked_reference(kind: str, reference: str) -> str:
+    """Return an entry's reference without telephone numbers. That of a bank or an invoice only looks like one."""
+    return reference if kind in {"payment", "invoice", "invoice_offset"} else mask_telephone_numbers(reference)
+
+
 class Entry(_Record, frozen=True, kw_only=True, tag="entry"):
     """Changes the balance with a partner. A payment that we received is negative."""
 
@@ -66,9 +71,8 @@ class Entry(_Record, frozen=True, kw_only=True, tag="entry"):
 
     @property
     def shown_reference(self) -> str:
-        """The reference without telephone numbers. That of a bank or an invoice only looks like one."""
-        is_document = self.kind in {"payment", "invoice", "invoice_offset"}
-        return self.reference if is_document else mask_telephone_numbers(self.reference)
+        """The reference without telephone numbers, which earlier releases stored."""
+        return masked_reference(self.kind, self.reference)
 
     @property
     def is_our_charge(self) -> bool:

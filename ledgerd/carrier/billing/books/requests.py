@@ -15,7 +15,7 @@ from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import describe_held_clock
 from ledgerd.carrier.billing.books.books import CarrierBooks
-from ledgerd.carrier.billing.books.records import Entry, Party
+from ledgerd.carrier.billing.books.records import Entry, Party, masked_reference
 from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import AMOUNT, TOTAL_PLACES, parse_amount, round_total
 from ledgerd.rating.periods import EPOCH
@@ -155,9 +155,13 @@ def find_repeat(
     books: CarrierBooks, request: PaymentRequest | EntryRequest, has_same_details: Callable[[Entry], bool]
 ) -> Entry | None:
     """Return the entry that a request has already made, if any."""
-    heading = request.partner, (request.date - EPOCH).days, request.reference.strip()
+    heading = request.partner, (request.date - EPOCH).days
     for entry in books.entries.values():
-        is_same = (entry.partner, entry.day, entry.reference) == heading and has_same_details(entry)
+        is_same = (
+            (entry.partner, entry.day) == heading
+            and entry.shown_reference == masked_reference(entry.kind, request.reference.strip())
+            and has_same_details(entry)
+        )
         is_retry = bool(request.request_id) and entry.request_id == request.request_id
         if is_same and (is_retry or entry.id not in books.reversals):
             return entry

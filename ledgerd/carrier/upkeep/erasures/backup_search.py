@@ -15,7 +15,7 @@ from tempfile import gettempdir
 from typing import Final
 
 from ledger.errors import ConfigError, StoreError
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledgerd.audit.unchecked import Unchecked
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
@@ -50,9 +50,9 @@ class BackupSearch:
 
     def search(self, path: Path) -> None:
         """Search a backup file, or a directory and each backup file in it. Raises ConfigError, StoreError."""
-        if not path.exists():
-            raise ConfigError("no such file or directory", where=f"--backup {path}")
         with disk_errors(path, names_file=True):
+            if not is_present(path):
+                raise ConfigError("no such file or directory", where=f"--backup {path}")
             is_unpacked = path.is_dir() and any(next(path.rglob(pattern), None) for pattern in _SEARCHED)
             if is_unpacked:
                 self._search_directory(path, str(path))

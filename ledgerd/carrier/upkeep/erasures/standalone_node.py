@@ -10,11 +10,14 @@ from pathlib import Path
 
 import msgspec
 
+from ledger.errors import config_errors
+from ledger.storage.durable_files import is_present
 from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls
 from ledgerd.carrier.upkeep.erasures.whole_carrier import CarrierErasure, ErasureReport, ErasureRequest, Place
 from ledgerd.intake.agent.chain_agent import ChainAgent
 from ledgerd.intake.config.options import NodeConfig
 from ledgerd.intake.vault.vault import Vault
+from ledgerd.setup.data_directory import PERMIT_FILE, has_note, has_store
 
 
 def erase_from_stopped(config: NodeConfig, request: ErasureRequest) -> ErasureReport:
@@ -49,5 +52,7 @@ def _begin(config: NodeConfig, request: ErasureRequest) -> CarrierErasure:
 
 
 def _place_of(config: NodeConfig) -> Place:
-    has_run = (config.data / "FORMAT").exists()
+    with config_errors("cannot read the data directory", str(config.data)):
+        # With a mistyped path, an empty search must not pass for a clean one.
+        has_run = has_store(config.data) or (has_note(config, b"") and not is_present(config.data / PERMIT_FILE))
     return Place("", config.data / "vault", config.member_secret or Path(), config.spool, has_run, label="node")

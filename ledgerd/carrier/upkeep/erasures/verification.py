@@ -110,9 +110,10 @@ def add_open_points(subject: SubjectRecords, result: VerificationResult) -> None
     if subject.is_on_hold and (search.other_records or search.spellings.difference(subject.spellings)):
         result.open.append(f"vault: further records are on hold; {REPEAT_SHRED_HINT} after its release")
     if search.national:
-        result.open.append(
+        # A platform that is known to be in another country probably means another person.
+        (result.open if subject.region else result.wrong).append(
             f"vault: {format_count(search.national, 'record')} with this number in national form, which may be of "
-            f"another country; set the platform's region in agent.toml, and {REPEAT_SHRED_HINT}"
+            f"another country; set the platform's region in agent.toml or node.toml, and {REPEAT_SHRED_HINT}"
         )
     if search.unreadable:
         result.open.append(f"vault: {format_count(search.unreadable, 'damaged record')} could not be searched")

@@ -14,13 +14,14 @@ from typing import Annotated, Final, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError, LedgerError, StoreError
+from ledger.storage.durable_files import disk_errors, is_present, read_if_present, replace_file
 from ledger.texts import Setting
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.billing.books.books_file import BooksFile
-from ledgerd.carrier.billing.books.records import Entry, MonthlyFee
+from ledgerd.carrier.billing.books.records import Entry, MonthlyFee, Reversal
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.invoice_checks import StoredChecks
 from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls, RoutedCall
@@ -55,6 +56,8 @@ NOT_COVERED: Final = (
     "Earlier backups and your platform's own CDRs still contain the data",
     "You and a partner can test a number against your shared calls until you both delete those days' link keys",
 )
+ACCEPTED_BOOKS_FILE: Final = "books-accepted"
+"""Has the number of references and reasons in the books when the operator accepted them as they are."""
 
 EraseHeld = Callable[[Sequence[RoutedCall]], list[RoutedCall]]
 EraseTrunks = Callable[[Path, MentionFinder, bool], int]
@@ -183,19 +186,37 @@ def _read_calls(vault: Vault, spellings: Sequence[str]) -> ErasedCalls:
     return calls
 
 
-def _search_books(carrier: Carrier, finder: MentionFinder) -> list[str]:
-    """Return a note if references or reasons in the books contain the subject."""
+def accept_books(carrier: Carrier) -> None:
+    """Accept that the present books keep their texts, which then no longer fail an erasure. Raises StoreError."""
+    file = carrier.path / ACCEPTED_BOOKS_FILE
+    with disk_errors(file):
+        replace_file(file, b"%d\n" % len(_texts_in_books(carrier)))
+
+
+def _texts_in_books(carrier: Carrier) -> list[str]:
+    """Return the reference or reason of each record that has one, in the order of the log. Raises StoreError."""
+    log = BooksFile(carrier.path).read().log
+    with_text = (record for record in log if isinstance(record, Entry | MonthlyFee | Reversal))
+    return [record.reason if isinstance(record, Reversal) else record.reference for record in with_text]
+
+
+def _search_books(carrier: Carrier, finder: MentionFinder, report: ErasureReport) -> None:
+    """Report the references and reasons in the books that contain the subject."""
     try:
-        books = BooksFile(carrier.path).read()
+        texts = _texts_in_books(carrier)
+        stored = (read_if_present(carrier.path / ACCEPTED_BOOKS_FILE) or b"").strip()
     except StoreError as error:
-        return [f"The books could not be searched: {error.what}"]
-    texts = [record.reference for record in books.log if isinstance(record, Entry | MonthlyFee)]
-    texts += (reversal.reason for reversal in books.reversals.values())
-    count = sum(bool(finder.find(text.encode())) for text in texts)
-    note = (
-        f"The books retain the subject in {format_count(count, 'reference')}, because their entries cannot be changed"
-    )
-    return [note] if count else []
+        report.left.append(f"books: could not be searched: {error.what}")
+        return
+    places = [place for place, text in enumerate(texts) if finder.find(text.encode())]
+    if not places:
+        return
+    references = format_count(len(places), "reference")
+    retained = f"The books retain the subject in {references}, because their entries cannot be changed"
+    if stored.isdigit() and places[-1] < int(stored):
+        report.notes.append(retained)
+    else:
+        report.left.append(f"{retained}. To accept that for all present entries, add --accept-books")
 
 
 def places_of(carrier: Carrier) -> list[Place]:
@@ -247,7 +268,7 @@ class CarrierErasure:
         for file in (carrier.trunks, carrier.agent_config):
             if file.exists() and finder.find(file.read_bytes()):
                 erasure.report.notes.append(f"The settings in {file.name} contain the subject, and were not changed")
-        erasure.report.notes += _search_books(carrier, finder)
+        _search_books(carrier, finder, erasure.report)
         erasure.own_chains = [carrier.own_chain.name, *(chain.path.name for chain in carrier.former_chains())]
         erasure.keep_prices = keep_prices
         return erasure
@@ -266,12 +287,16 @@ class CarrierErasure:
     def visit_files(self, place: Place) -> None:
         """Erase from a place that nothing else has open."""
         database = place.vault / "vault.sqlite"
-        # Opening it would create a new vault, which has nobody.
-        if not (database.exists() and any(file.stat().st_size for file in place.vault.glob(f"{database.name}*"))):
-            if place.has_run or any(place.vault.glob("keys-*")):
-                self._fail(place, StoreError("the file is missing", where=str(database)))
-            return
         try:
+            with disk_errors(database):
+                has_vault = is_present(database) and any(
+                    file.stat().st_size for file in place.vault.glob(f"{database.name}*")
+                )
+            # Opening it would create a new vault, which has nobody.
+            if not has_vault:
+                if place.has_run or any(place.vault.glob("keys-*")):
+                    self._fail(place, StoreError("the file is missing", where=str(database)))
+                return
             with shared_vault(place.vault, read_secret(place.secret)) as vault:
                 self._erase(place, vault, lambda calls: HeldCalls(vault).erase(calls), is_running=False)
         except LedgerError as error:
@@ -347,7 +372,8 @@ class CarrierErasure:
         report = self.report
         party = self.report.subject
         region = self.platform.region
-        spool = place.spool if (place.spool / "FORMAT").exists() else None
+        with disk_errors(place.spool):
+            spool = place.spool if is_present(place.spool / "FORMAT") else None
         cdrs = StoredCdrs.beside(vault, spool, self.platform, is_running=is_running)
         target = PartyTarget(party)
         found = SubjectRecords.find(vault, party, region)
@@ -360,6 +386,8 @@ class CarrierErasure:
                 report.left.append(f"{place.name}: CDRs that are not recorded yet cannot be erased ({unfinished})")
             result = VerificationResult()
             add_open_points(found, result)
+            if closed := cdrs.count_closed_letters(target):
+                result.add("dead letters", closed, "closed letter", REPEAT_SHRED_HINT)
             if letters.undecided:
                 result.open.append(f"dead letters: some are unreadable: {', '.join(letters.undecided)}")
         else:

@@ -10,7 +10,8 @@ One file, ``dead/letters.jsonl`` in the spool's directory; each line is a JSON o
     sum       stands for closed dead letters of a chain: their calls with one partner on one day
 
 Lines are only appended, and synced under the lock ``dead/LOCK``, because the agent and the operator's commands use the
-file at the same time. A starting agent removes closed dead letters from the file, and leaves only their sums.
+file at the same time. Closed dead letters have numbers in plain text, so the agent removes them from the file within
+seconds, and leaves only their sums.
 
 Source: docs/connect/agent.md, "Dead letters".
 """
@@ -22,7 +23,6 @@ import contextlib
 import fcntl
 import os
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
@@ -95,8 +95,7 @@ class QueueEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
         return (self.document or "").encode()
 
 
-@dataclass(slots=True)
-class _OpenDeadLetter:
+class _OpenDeadLetter(msgspec.Struct, gc=False):
     """Where an open dead letter is in the file, with the events that followed it."""
 
     offset: int
@@ -176,15 +175,21 @@ class DeadLetterQueue:
     Attributes:
         spool: the directory of that spool.
         unreadable: number of invalid lines, as a crash may leave one.
+        has_closed: whether the file still has the document of a closed or replaced dead letter.
+        revision: grows whenever a change of the file has been read.
     """
 
     def __init__(self, spool: Path) -> None:
         """Read the file of dead letters, or create its directory if it is missing. Raises StoreError."""
         self.spool = spool
         self.unreadable = 0
+        self.has_closed = False
+        self.revision = 0
         self._path = letters_file(spool)
         self._directory = self._path.parent
         self._places: dict[str, _OpenDeadLetter] = {}
+        self._to_retry: set[str] = set()
+        """The ids of the letters with a retry. Finding them must not cost a look at all others."""
         self._closed: dict[tuple[int, str, str], CallCount] = {}
         self._end = 0
         self._fd = -1
@@ -282,8 +287,8 @@ class DeadLetterQueue:
     def retries(self) -> list[Retry]:
         """Return the dead letters to retry."""
         found = []
-        for id_, place in self._places.items():
-            if place.retry is not None:
+        for id_ in sorted(self._to_retry, key=lambda id_: self._places[id_].offset):
+            if (place := self._places[id_]).retry is not None:
                 letter = self.get(id_)
                 mended = place.retry if place.retry.has_document else letter
                 slip = slip_for_corrected(letter.slip.encode(), letter.data, mended.data)
@@ -327,6 +332,7 @@ class DeadLetterQueue:
                 while (line := file.readline()).endswith(b"\n"):
                     self._apply_line(line, self._end)
                     self._end += len(line)
+                    self.revision += 1
 
     def _reopen_if_replaced(self) -> None:
         """Open the file again if another process has replaced it, as a starting agent does."""
@@ -341,7 +347,10 @@ class DeadLetterQueue:
                 return
         self.close()
         self._places = {}
+        self._to_retry = set()
         self._closed = {}
+        self.has_closed = False
+        self.revision += 1
         self._end = 0
         self.unreadable = 0
         self._fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
@@ -361,16 +370,22 @@ class DeadLetterQueue:
         if letter.event == "dead":
             before = self._places.get(letter.id)
             due = before.due if before is not None else None
+            self.has_closed |= before is not None
+            self._to_retry.discard(letter.id)
             self._places[letter.id] = _OpenDeadLetter(offset, len(line), has_slip=bool(letter.slip), due=due)
         elif letter.event in {"retry", "due"}:
             if letter.id in self._places:
                 setattr(self._places[letter.id], letter.event, letter)
+                if letter.event == "retry":
+                    self._to_retry.add(letter.id)
         elif letter.count is not None:
             self._add_closed(letter.count)
         elif (place := self._places.get(letter.id)) is not None:
             if place.has_slip:
                 self._sum_closed(self.get(letter.id), letter)
             del self._places[letter.id]
+            self._to_retry.discard(letter.id)
+            self.has_closed = True
 
     def _sum_closed(self, letter: QueueEvent, closing: QueueEvent) -> None:
         calls = CountChanges()

@@ -9,12 +9,11 @@ Source: docs/connect/agent.md, "Questions".
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -29,9 +28,10 @@ from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
 WAITING: Final = "waiting for an answer"
 LOST: Final = "the proxy has no record of this call, as after a restart"
 """With WAITING, how the reasons of these letters begin."""
-FIRST_REVIEW_MS: Final = 1_000
-LAST_REVIEW_MS: Final = 600_000
-"""The time between two searches for a letter's call doubles from the first of these to the second."""
+SEARCH_PAUSES_MS: Final = (*(1_000 << step for step in range(10)), 600_000)
+"""The times between the searches for a letter's call. The last one is repeated."""
+REPEATED_SEARCHES_MAX: Final = 50
+"""The most letters whose calls one review searches for again."""
 
 IsNeedless = Callable[[SourceCall], bool]
 """Returns whether a waiting call is recorded already or, if it was lost, concerns nobody. Blocks; raises StoreError."""
@@ -117,12 +117,11 @@ class OpenQuestion(msgspec.Struct, frozen=True):
     cdrs: int
 
 
-@dataclass(slots=True)
-class _WaitingLetter:
+class _Asked(NamedTuple):
+    """The question for which a letter waits."""
+
     adapter: Adapter
     question: str
-    review_ms: int = 0
-    pause_ms: int = FIRST_REVIEW_MS
 
 
 class WaitingCdrs:
@@ -139,42 +138,72 @@ class WaitingCdrs:
         self._letters = letters
         self._answers = answers
         self._adapters = adapters
-        self._known: dict[str, _WaitingLetter | None] = {}
+        self._known: dict[str, _Asked | None] = {}
+        self._searches = [deque[tuple[int, str]]() for _ in SEARCH_PAUSES_MS]
+        """For each pause, the letters that are taking it, and when it ends."""
+        self._reviewed: tuple[int, object] | None = None
+        """The queue's revision and the answers at the last look at all letters."""
 
     def review(self, now_ms: int) -> None:
-        """Drop the letters that are needless, and mark those that have an answer for retry. Raises StoreError."""
-        known = self._known
-        self._known = {id_: known[id_] if id_ in known else self._examine(id_) for id_ in self._letters.ids()}
-        find_answer = cache(self._answers.find)
-        events = []
-        counts = Counter[tuple[str, str]]()
-        for id_, letter in self._known.items():
-            if letter is None or self._letters.is_retry_wanted(id_):
-                continue
-            if self._has_become_needless(id_, letter, now_ms):
-                events.append(QueueEvent("dropped", id_, now_ms))
-            elif letter.question in QUESTIONS:
-                if find_answer(letter.adapter, letter.question):
-                    events.append(QueueEvent("retry", id_, now_ms))
-                else:
-                    counts[platform_to_ask(letter.adapter.name), letter.question] += 1
-        if events:
-            self._letters.add(events)
-        self.open_questions = [OpenQuestion(*key, count) for key, count in counts.items()]
+        """Drop the letters that are needless, and mark those that have an answer for retry. Raises StoreError.
 
-    def _has_become_needless(self, id_: str, letter: _WaitingLetter, now_ms: int) -> bool:
-        # The call's own CDR may still be on its way, so the search is repeated.
-        if now_ms < letter.review_ms:
+        Unless the letters or the answers have changed, this takes the same time for any number of letters.
+        """
+        state = self._letters.revision, self._answers.read()
+        new = self._examine_new_letters() if state != self._reviewed else []
+        needless = [id_ for id_ in self._take_due(new, now_ms) if self._has_become_needless(id_)]
+        self._letters.add([QueueEvent("dropped", id_, now_ms) for id_ in needless])
+        if needless or state != self._reviewed:
+            self._apply_answers(now_ms)
+        self._reviewed = state
+
+    def _examine_new_letters(self) -> list[str]:
+        """Forget the closed letters, and return the new ones that wait."""
+        known = self._known
+        shared = cache(_Asked)
+
+        def examine(id_: str) -> _Asked | None:
+            letter = self._letters.get(id_)
+            call = read_waiting_call(letter, self._adapters)
+            return None if call is None else shared(self._adapters[letter.kind], call.question)
+
+        self._known = {id_: known[id_] if id_ in known else examine(id_) for id_ in self._letters.ids()}
+        return [id_ for id_, asked in self._known.items() if asked is not None and id_ not in known]
+
+    def _take_due(self, new: list[str], now_ms: int) -> list[str]:
+        """Return the letters whose calls are searched for now, and plan their next search."""
+        # A call's own CDR may still be on its way, so the search is repeated, first for the newest letters.
+        due = [(id_, 0) for id_ in new]
+        for step, waiting in enumerate(self._searches):
+            while waiting and waiting[0][0] <= now_ms and len(due) < len(new) + REPEATED_SEARCHES_MAX:
+                _, id_ = waiting.popleft()
+                if id_ in self._letters:
+                    due.append((id_, min(step + 1, len(SEARCH_PAUSES_MS) - 1)))
+        ends_ms = [now_ms + pause_ms for pause_ms in SEARCH_PAUSES_MS]
+        for id_, step in due:
+            self._searches[step].append((ends_ms[step], id_))
+        return [id_ for id_, _ in due]
+
+    def _has_become_needless(self, id_: str) -> bool:
+        if self._letters.is_retry_wanted(id_):
             return False
-        letter.review_ms = now_ms + letter.pause_ms
-        letter.pause_ms = min(2 * letter.pause_ms, LAST_REVIEW_MS)
         call = read_waiting_call(self._letters.get(id_), self._adapters)
         return call is not None and self.is_needless(call)
 
-    def _examine(self, id_: str) -> _WaitingLetter | None:
-        letter = self._letters.get(id_)
-        call = read_waiting_call(letter, self._adapters)
-        return None if call is None else _WaitingLetter(self._adapters[letter.kind], call.question)
+    def _apply_answers(self, now_ms: int) -> None:
+        find_answer = cache(self._answers.find)
+        answered = []
+        counts = Counter[tuple[str, str]]()
+        for id_, asked in self._known.items():
+            is_undecided = id_ in self._letters and not self._letters.is_retry_wanted(id_)
+            if asked is None or asked.question not in QUESTIONS or not is_undecided:
+                continue
+            if find_answer(*asked):
+                answered.append(QueueEvent("retry", id_, now_ms))
+            else:
+                counts[platform_to_ask(asked.adapter.name), asked.question] += 1
+        self._letters.add(answered)
+        self.open_questions = [OpenQuestion(*key, count) for key, count in counts.items()]
 
 
 def read_waiting_call(letter: QueueEvent, adapters: Mapping[int, Adapter]) -> SourceCall | None:

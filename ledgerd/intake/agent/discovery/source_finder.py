@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError
+from ledger.storage.durable_files import is_directory, is_present
 from ledgerd.intake.agent.discovery import asterisk_config, freeswitch_config
 from ledgerd.intake.agent.discovery.sip_proxy_config import is_sip_proxy_config, read_sip_proxy_config
 from ledgerd.intake.agent.discovery.source import CallSource, read_config
@@ -54,9 +55,9 @@ def find_call_source(location: str, timezone: str) -> CallSource:
     if scheme in LISTENING_SCHEMES:
         return CallSource(f"the traffic received on {address}", {scheme: {scheme: address}})
     path = Path(location).expanduser().absolute()
-    if not path.exists():
+    if not is_present(path):
         raise ConfigError("no such file or directory", where=location, expected="a file, a directory or a URL")
-    return _find_in_folder(path, timezone) if path.is_dir() else _find_in_file(path, timezone)
+    return _find_in_folder(path, timezone) if is_directory(path) else _find_in_file(path, timezone)
 
 
 def _find_in_folder(path: Path, timezone: str) -> CallSource:

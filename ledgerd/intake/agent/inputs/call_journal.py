@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledger.storage.durable_files import disk_errors, store_file, write_all
+from ledger.storage.durable_files import disk_errors, is_present, store_file, write_all
 from ledger.util.time_units import HOUR_MS
 from ledgerd.intake.agent.inputs.journal_1_0 import ReleasedCall, to_leg
 from ledgerd.intake.cdr.platforms.hep_cdrs import make_cdr
@@ -152,7 +152,7 @@ class CallJournal:
 
     def _read_entries(self) -> list[Entry]:
         with disk_errors(self._path):
-            lines = self._path.read_bytes().splitlines() if self._path.exists() else []
+            lines = self._path.read_bytes().splitlines() if is_present(self._path) else []
         entries: list[Entry] = []
         keys_by_branch: dict[bytes, int] = {}
         for line in filter(None, lines):

@@ -22,6 +22,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
+from ledger.storage.durable_files import is_present
 from ledgerd.intake.agent.inputs.position_file import log_damaged_position
 
 SEEN_MAX_1_0: Final = 2_000_000
@@ -309,7 +310,7 @@ def _rank_of(segment: str) -> int:
 def open_progress(path: Path, table: str) -> tuple[TableProgress, bool]:
     """Open the progress in a table; return it, and whether an earlier one was lost. Raises sqlite3.Error, OSError."""
     marker = path.with_suffix(".started")
-    is_lost = not _is_intact(path) if path.exists() else marker.exists()
+    is_lost = not _is_intact(path) if is_present(path) else is_present(marker)
     if is_lost:
         log_damaged_position(path)
         for suffix in ("", "-wal", "-shm"):

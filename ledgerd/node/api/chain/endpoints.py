@@ -143,7 +143,9 @@ async def record_document(
         document.promise.state = "void"
     if is_private and member_id == node.member_id and context.vault_reader is not None:
         private = await context.vault_reader.private_view(record_key)
-        document.private = None if private is None else private_part_view(private)
+        # The vault may have the fields of a duplicate, if another node of the member recorded the call first.
+        is_of_record = private is not None and private.may_belong_to(record.party_commitment)
+        document.private = private_part_view(private) if private is not None and is_of_record else None
     return document
 
 
@@ -224,7 +226,7 @@ def _intake_problem(context: Context) -> str:
 
 async def get_metrics(request: web.Request) -> web.Response:
     """Return the metrics in the format of Prometheus."""
-    body, content_type = request.app[CONTEXT].metrics.render()
+    body, content_type = request.app[CONTEXT].metrics.render(request.headers.get("Accept", ""))
     return web.Response(body=body, headers={"Content-Type": content_type})
 
 

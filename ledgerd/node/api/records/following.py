@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from aiohttp import web
 
 from consensus.held_blocks import OTHER_NODE_HINT, read_held_blocks
+from consensus.rows import read_final_id
 from ledger.block import Block
 from ledger.errors import FieldError, StoreDamaged
 from ledger.storage.store import Store
@@ -28,10 +29,12 @@ from ledgerd.node.api.chain.streamed_responses import OPEN_STREAMS
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.node.api.query_parameters import number_in
 from ledgerd.node.api.records.columns import transaction_rows
+from ledgerd.node.backup.restored_height import read_restored_height
 from ledgerd.node.core.final_blocks import read_final_blocks
 
 CHAIN_DIGITS: Final = 16
 AFTER_PATTERN: Final = rf"^(now|[0-9]{{1,12}}|[0-9a-f]{{{CHAIN_DIGITS}}}-[0-9]{{1,12}}(-[0-9]{{1,7}}-[0-9]{{1,4}})?)$"
+BLOCK_PATTERN: Final = rf"^([0-9a-f]{{{CHAIN_DIGITS}}})?$"
 PAGE_RECORDS: Final = 2_000
 """A page ends with the transaction in which it reaches this number of records, including those that it leaves out."""
 PAGE_BLOCKS: Final = 2_000
@@ -69,16 +72,42 @@ async def get_following(request: web.Request) -> web.Response:
     if first_height < held.goal_height:
         error = held.missing_block_error(first_height)
         raise NotFound(error.what, where="after", expected=f"{held.goal_height - 1} or later", hint=OTHER_NODE_HINT)
+    block = request.query.get("block", "")
+    if not re.fullmatch(BLOCK_PATTERN, block):
+        raise FieldError("invalid block", where="block", expected="the block of a record or page", actual=block[:80])
     await _wait_until_final(request, first_height, number_in(request, "wait_s", 0, most=WAIT_S_MAX))
 
     partner = request.get(VIEWED_PARTNER)
     page = Page(chain, after, account_tag(partner).hex() if partner else "")
     final_height = node.engine.final.height
-    if first_height <= final_height:
+    own_block = _name_of_block(node.store, after.height) if after.height <= final_height else ""
+    if block and own_block and block != own_block:
+        raise _of_another_history(node.store, after)
+    # A block that is final but not stored yet cannot be compared, so nothing after it is sent.
+    is_unchecked = bool(block) and not own_block and after.height >= held.first_height
+    if first_height <= final_height and is_unchecked:
+        await asyncio.sleep(WRITE_DELAY_S)
+    elif first_height <= final_height:
         await asyncio.to_thread(page.fill, node.store, first_height, min(final_height, first_height + PAGE_BLOCKS))
         if page.end == after:
             await asyncio.sleep(WRITE_DELAY_S)
-    return compressed_json_response(FollowedRecords(page.records, page.end.text(chain), final_height))
+    end_block = (block or own_block) if page.end == after else _name_of_block(node.store, page.end.height)
+    return compressed_json_response(FollowedRecords(page.records, page.end.text(chain), final_height, end_block))
+
+
+def _name_of_block(store: Store, height: int) -> str:
+    """Return the first digits of a final block's ID; empty for the genesis, and if the store lacks the block."""
+    return (read_final_id(store, height) or b"").hex()[:CHAIN_DIGITS] if height else ""
+
+
+def _of_another_history(store: Store, after: Cursor) -> NotFound:
+    shared_height = min(read_restored_height(store), after.height - 1)
+    return NotFound(
+        f"the chain no longer has this block at height {after.height}, as after a restore",
+        where="block",
+        expected=str(shared_height),
+        hint=f"Discard what you have read from blocks above height {shared_height}, and resume after {shared_height}",
+    )
 
 
 def parse_cursor(text: str, chain: str, final_height: int) -> Cursor:
@@ -139,6 +168,7 @@ class Page:
         """Return whether there is room for more."""
         height = block.sealed.header.height
         after = self.end if self.end.height == height else Cursor(height, 0, -1)
+        block_name = _name_of_block(store, height)
         for position in range(after.transaction, len(block.body)):
             item = block.body[position]
             raw = store.body(item.tx_id)
@@ -154,6 +184,7 @@ class Page:
                 # See ``COLUMNS`` for the values of ``counts``.
                 record.is_user_record = counts is None
                 record.cursor = f"{prefix}{index}"
+                record.block = block_name
                 if counts is not False and (record.link or "").startswith(self._link_prefix):
                     self.records.append(record)
                 self.end = Cursor(height, position, index)

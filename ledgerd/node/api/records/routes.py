@@ -97,6 +97,11 @@ ROUTES: Final = (
                 "The cursor of a record or page, the height of a block, or `now`.",
                 default="0",
             ),
+            Parameter(
+                "block",
+                text(matching(following.BLOCK_PATTERN, "")),
+                "The `block` that came with the cursor. If the chain has another one there, the answer is 404.",
+            ),
             Parameter("wait_s", between(0, following.WAIT_S_MAX), "How long to wait for the next block.", default=0),
         ],
         responses={200: Content(FollowedRecords)},

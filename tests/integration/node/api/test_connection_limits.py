@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack
 import pytest
 from aiohttp import web
 
-from ledgerd.base.http.connection_limits import PortLimits
+from ledgerd.base.http.connection_limits import STALLED_S, PortLimits
 from ledgerd.base.http.json_responses import LINE_BYTES_MAX
 from ledgerd.intake.config.options import Address
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
@@ -32,11 +32,15 @@ async def connect(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureReques
         await release.wait()
         return web.Response(text="here")
 
+    async def answer_at_length(_request: web.Request) -> web.Response:
+        return web.Response(body=bytes(16 << 20))
+
     release = asyncio.Event()
     monkeypatch.setattr(resource, "getrlimit", lambda _kind: (9, 9))
     app = web.Application()
     app.router.add_get("/", answer)
     app.router.add_get("/slow", answer_slowly)
+    app.router.add_get("/large", answer_at_length)
     writers: list[asyncio.StreamWriter] = []
     async with AsyncExitStack() as stack:
         address = await serve_app(
@@ -188,3 +192,12 @@ async def test_url_with_a_thousand_pop_parameters_is_accepted(connect):
     places = "&".join(f"pop=site-{number}%3DGB%2C1.3" for number in range(1_000))
     writer.write(f"GET /?{places} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
     assert (await asyncio.wait_for(reader.readuntil(b"here"), WAIT_S)).startswith(b"HTTP/1.1 200 OK\r\n")
+
+
+async def test_client_that_has_stopped_reading_makes_room_on_a_full_port(connect: Connect) -> None:
+    for reader, writer in [await connect() for _ in range(3)]:
+        writer.write(b"GET /large HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        await reader.readline()
+    # The time itself matters: a reader counts as stalled only after STALLED_S.
+    await asyncio.sleep(2 * STALLED_S)
+    assert await is_let_in(await connect())

@@ -4,6 +4,7 @@ import asyncio
 import random
 import re
 from contextlib import AsyncExitStack, closing
+from dataclasses import replace
 from itertools import pairwise
 
 import pytest
@@ -190,7 +191,7 @@ async def test_a_new_connection_replaces_the_longest_idle_one_and_is_refused_if_
 
 @pytest.mark.slow
 async def test_client_that_reads_no_responses_is_disconnected(unstarted, monkeypatch):
-    monkeypatch.setattr(http_server, "UNREAD_MS", 300)
+    monkeypatch.setattr(http_server, "LIMITS", replace(http_server.LIMITS, unread_s=0.3))
     site = await unstarted.start()
     await site.send(post(b"", "/large") * 30)
     await until(lambda: site.echo.heads)

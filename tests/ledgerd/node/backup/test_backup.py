@@ -66,7 +66,7 @@ def test_restore_reproduces_the_original(node: Path, backup: bytes, tmp_path: Pa
     restored(backup, tmp_path / "new")
     assert files(tmp_path / "new") == files(node)
     changed = set(rows(node)) ^ set(rows(tmp_path / "new"))
-    assert {key.partition(b"/")[0] for key, _ in changed} == {b"\x70wait"}
+    assert {key.partition(b"/")[0] for key, _ in changed} == {b"\x70wait", b"\x70restored-height"}
 
 
 def test_restored_producer_may_not_vote_immediately(genesis: Genesis, backup: bytes, tmp_path: Path) -> None:

@@ -83,7 +83,7 @@ def test_carrier_directory_is_restored_to_its_original_path(home, tmp_path):
     assert read_gap(home / "agent") is None
     assert {path.stat().st_mode & 0o077 for path in home.rglob("*") if path.is_dir() or path.suffix == ".pem"} == {0}
     changed = rows_before ^ set(rows(home / "chains/beta/data"))
-    assert {key[: len(WAIT_PREFIX)] for key, _ in changed} == {WAIT_PREFIX}
+    assert {key[: len(WAIT_PREFIX)] for key, _ in changed if key != b"\x70restored-height"} == {WAIT_PREFIX}
     with open_read_only(home / "chains/beta/settlement/calls.duckdb") as tables:
         assert tables.fetch_rows("SELECT member, wait_ms FROM book.about") == [("alpha", 7)]
 

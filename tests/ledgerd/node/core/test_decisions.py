@@ -221,6 +221,11 @@ async def test_withdrawn_decisions_make_room_for_new_ones_and_the_latest_stay_wi
         assert [one.decision for one in place.book.as_messages()] == [FIRST, *latest]
         # A peer that was offline still has the consents.
         assert not place.book.add([wanted(each, 0) for each in latest])
+    for decision in some:
+        place.book.add([wanted(decision, 0)])
+        assert [one.decision for one in place.book.as_messages() if one.consents] == [FIRST]
+        # The peer learns of the withdrawal.
+        assert decision in [one.decision for one in place.book.as_messages()]
 
 
 async def test_decision_refused_on_a_full_disk_can_be_submitted_again() -> None:

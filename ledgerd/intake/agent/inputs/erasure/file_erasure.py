@@ -20,7 +20,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import IO, Any, Final, cast
 
-from ledger.storage.durable_files import replacing_file, sync_directory
+from ledger.storage.durable_files import is_present, is_regular_file, replacing_file, sync_directory
 from ledgerd.intake.agent.inputs.rotations.rotated_files import RotationMoved, list_rotations, open_rotation
 from ledgerd.intake.agent.inputs.watched_files import DONE, FAILED, FolderSettings, parse_file_watch_settings
 from ledgerd.intake.cdr.mentions import MentionFinder
@@ -87,7 +87,7 @@ class FileErasure:
 
     def _list(self, watch: str, folder: Path, *, may_be_missing: bool = False) -> list[Path]:
         try:
-            return sorted(path for path in folder.iterdir() if path.is_file() and not path.is_symlink())
+            return sorted(path for path in folder.iterdir() if is_regular_file(path) and not path.is_symlink())
         except OSError as error:
             if not (may_be_missing and isinstance(error, FileNotFoundError)):
                 self._leave(watch, folder, f"could not be searched: {error.strerror}")
@@ -163,7 +163,7 @@ class FileErasure:
     def _redacted_path(self, path: Path) -> Path:
         folder = path.parent if path.parent.name == REDACTED else path.parent / REDACTED
         target = folder / self._masked_name(path)
-        while target != path and target.exists():
+        while target != path and is_present(target):
             target = target.with_name(f"{target.name}.1")
         return target
 

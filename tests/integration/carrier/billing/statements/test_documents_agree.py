@@ -75,7 +75,7 @@ def test_edited_company_details_are_not_used_until_they_are_saved_again(alpha):
     assert changed(alpha) == []
 
 
-def test_a_telephone_number_in_a_reason_is_masked_and_an_erasure_says_that_the_books_retain_it(alpha):
+def test_a_telephone_number_in_a_reason_is_stored_masked_and_any_other_fails_an_erasure_until_it_is_accepted(alpha):
     alpha.add_partners()
     alpha.deliver([call._replace(called=NUMBER) for call in make_calls(2)], "live")
     printed = alpha.run("note", "credit", "beta", DAY, "0.05", "--reason", f"Fraud calls to {NUMBER}")
@@ -89,8 +89,17 @@ def test_a_telephone_number_in_a_reason_is_masked_and_an_erasure_says_that_the_b
         *map(str, (alpha.pdf("beta", DAY), alpha.sheets("beta", DAY))),
     ]
     assert all("Fraud calls to +**********77" in text and NUMBER not in text for text in shown)
-    erasure = " ".join(alpha.run("erase", NUMBER, "--reason", "A letter").split())
-    assert "The books retain the subject in 2 references" in erasure
+    assert "nothing is left" in alpha.run("erase", NUMBER, "--reason", "A letter")
+    assert NUMBER[1:].encode() not in (alpha.carrier.path / "books.log").read_bytes()
+
+    alpha.enter("fee", "beta", 2, f"Ticket {NUMBER[1:]}", creditor="us")
+
+    def verify():
+        return alpha.request("POST", "/v1/erasure-requests", {"subject": NUMBER, "dry_run": True})["report"]
+
+    assert "The books retain the subject in 1 reference" in verify()["left"][0]
+    assert "nothing is left" in alpha.run("erase", NUMBER, "--verify", "--accept-books")
+    assert (verify()["left"], len(verify()["notes"])) == ([], 1)
 
 
 def test_each_row_of_the_pdf_multiplies_out(alpha):
