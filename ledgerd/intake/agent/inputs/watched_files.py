@@ -28,7 +28,7 @@ import msgspec
 import structlog
 
 from ledger.errors import ConfigError, EncodingError, StoreError
-from ledger.storage.durable_files import is_directory, is_present, replace_file, sync_directory
+from ledger.storage.durable_files import disk_errors, is_directory, is_present, replace_file, sync_directory
 from ledgerd.base.runtime.clock import parse_time_ms
 from ledgerd.base.runtime.spool_gap import reread_from_ms
 from ledgerd.intake.agent.inputs.document_reader import DocumentChunk, Read, gunzip_reader, read_documents
@@ -394,9 +394,10 @@ class WatchedFolder:
     def _list_files(self) -> dict[str, _FileStamp]:
         """Return the regular files in the folder that match the pattern."""
         directory = self._settings.directory
-        if not is_directory(directory):
-            what = "not a directory" if is_present(directory) else "no such directory"
-            raise StoreError(what, where=str(directory), hint=f"Create it, or correct watch.{self.name}.directory")
+        with disk_errors(directory):
+            if not is_directory(directory):
+                what = "not a directory" if is_present(directory) else "no such directory"
+                raise StoreError(what, where=str(directory), hint=f"Create it, or correct watch.{self.name}.directory")
         self._mount_point.check()
         # This is checked before any file is read, because a file that cannot be moved would be read again and again.
         if not os.access(directory, os.W_OK | os.X_OK):

@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 import msgspec
 from aiohttp import web
 
+from ledger.codec import decode_noncanonical
 from ledger.emergency_priority import URGENT_BYTES_MAX
-from ledger.errors import AllowanceExceeded, EncodingError, LedgerError
-from ledger.transaction import TRANSACTION_BYTES_MAX
+from ledger.errors import AllowanceExceeded, EncodingError, FieldError, LedgerError
+from ledger.transaction import TRANSACTION_BYTES_MAX, Transaction, tx_id_of
 from ledgerd.base.http.errors import NotConfigured, NotFound, Overloaded, SomeRecordsRefused, status_of
 from ledgerd.base.http.json_responses import json_response, problem_response
 from ledgerd.base.http.request_bodies import count_body_memory, read_body
 from ledgerd.base.schemas.submissions import Refused, TransactionResult, TransactionResults
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
+from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, ROUTER, VIEWED_PARTNER, Context
 from ledgerd.node.api.ingest.awaited_cdrs import build_cdrs
 from ledgerd.node.api.ingest.batch import (
+    PARSED_TOGETHER,
     ParseRecords,
     parse_each,
     refused_view,
@@ -33,6 +37,7 @@ from ledgerd.node.api.ingest.spooled_posts import prefers_async, spool_body, spo
 from ledgerd.node.api.ingest.waiting_cdrs import QuestioningIntake
 from ledgerd.node.api.record_intake import IncomingRecord, RecordIntake
 from ledgerd.node.api.vault_reader import VaultReader
+from ledgerd.node.core.other_minutes import OTHER_SETUP, OtherMinutes, own_records
 from ledgerd.node.core.submissions import SubmissionResult
 
 RECORDS_BODY_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -126,7 +131,11 @@ async def post_transactions(request: web.Request) -> web.Response:
     await wait_while_busy(request)
     body = await read_body(request, content_type="application/msgpack", bytes_max=TRANSACTIONS_BODY_BYTES_MAX)
     raws, is_array = split_transactions(body)
-    results = await context.node.submit_transactions(raws)
+    # In a carrier's service, the router has found the duplicates.
+    refusals = {} if CDR_INTAKE in request.app else await _refuse_repeats(context.node, raws)
+    others = [raw for place, raw in enumerate(raws) if place not in refusals]
+    submitted = iter(await context.node.submit_transactions(others) if others else ())
+    results = [refusals.get(place) or next(submitted) for place in range(len(raws))]
     errors = [result.error for result in results if result.error is not None]
     if not is_array:
         if errors:
@@ -134,6 +143,31 @@ async def post_transactions(request: web.Request) -> web.Response:
         return json_response(_submitted_view(results[0]), status=201 if results[0].status == "stored" else 200)
     documents = [_submitted_view(result) for result in results]
     return _batch_response(documents, errors, is_any_new=any(result.status == "stored" for result in results))
+
+
+async def _refuse_repeats(node: Backend, raws: Sequence[bytes]) -> dict[int, SubmissionResult]:
+    """Return, by index, the refusals of new transactions with which this node's member would count a call twice.
+
+    Each names one record, which the agent makes a dead letter before it signs the others again.
+    """
+    refusals = {}
+    member_id = node.member_id or ""
+    search = None
+    for place, raw in enumerate(raws):
+        try:
+            transaction = decode_noncanonical(raw, Transaction)
+            records = own_records(transaction, member_id)
+        except EncodingError:
+            # The node reports that.
+            continue
+        if not records or node.store.has_body(tx_id := tx_id_of(transaction.envelope)):
+            continue
+        search = search or OtherMinutes(node.engine, node.store, member_id)
+        if repeats := search.find_repeats(records):
+            refusals[place] = SubmissionResult(tx_id, "refused", FieldError(OTHER_SETUP, where=f"items[{repeats[0]}]"))
+        if len(records) > PARSED_TOGETHER:
+            await asyncio.sleep(0)
+    return refusals
 
 
 def split_transactions(body: bytes) -> tuple[list[bytes], bool]:

@@ -10,11 +10,12 @@ from ledger.codec import encode
 from ledger.transaction import tx_id_of
 from ledgerd.base.runtime.keyfile import new_token
 from ledgerd.intake.agent.dead_letters.queue import letters_file
+from ledgerd.intake.agent.delivery.node_answers import NodeAnswer, SubmitOutcome, parse_submit_answer
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.token_for_reading import require_token_for_reading
-from tests.integration.api_node import STRANGER, sign
+from tests.integration.api_node import NOW_MS, STRANGER, sign
 from tests.integration.node.api import api_kit
-from tests.integration.node.api.api_kit import AUTH, OWNER, call_record, serving, with_private
+from tests.integration.node.api.api_kit import AUTH, OWNER, call_record, document, serving, with_private
 from tests.integration.node.api.test_awaited_cdrs import cdr
 from tests.integration.node.recording_kit import ASYNC, KAMAILIO
 
@@ -48,6 +49,31 @@ async def test_record_is_not_shown_with_the_private_fields_of_its_duplicate(api)
     _, duplicate = await api.post("/v1/records", with_private(1))
     assert (await api.get(f"/v1/records/{counted.hex()}/0", **OWNER))[1]["private"] is None
     assert (await api.get(duplicate["url"], **OWNER))[1]["private"]["caller"]["value"] == "+442071838750"
+
+
+RINGING = {"setup_ms": NOW_MS - 150_000, "answer_ms": NOW_MS - 60_000}
+BARE = {"setup_ms": NOW_MS - 60_000, "answer_ms": NOW_MS - 60_000}
+FAILED = {"setup_ms": NOW_MS - 150_000, "answer_ms": 0, "end_ms": NOW_MS - 140_000, "sip_code": 503, "q850_cause": 34}
+
+
+@pytest.mark.parametrize("slots", [0, 6], ids=["pending", "final"])
+@pytest.mark.parametrize(
+    ("first", "second", "is_refused"),
+    [(RINGING, BARE, True), (BARE, RINGING, True), (BARE, FAILED, True), (FAILED, BARE, False)],
+)
+async def test_call_with_a_setup_in_another_minute_is_recorded_again_only_after_a_failed_attempt(
+    api, slots, first, second, is_refused
+):
+    for number in (1, 2):
+        await submit(api.node, call_record(number, **first))
+    await api.node.tick(slots)
+    assert (await api.post("/v1/records", document(1, **second)))[0] == (409 if is_refused else 201)
+
+    body = encode([encode(sign([encode(call_record(3)), encode(call_record(2, **second))]))])
+    headers = AUTH | {"Content-Type": "application/msgpack"}
+    reply = await api.client.post("/v1/transactions", data=body, headers=headers)
+    (answer,) = parse_submit_answer(NodeAnswer(reply.status, await reply.read()), 1)
+    assert (answer.fate, answer.index) == ((SubmitOutcome.RECORD, 1) if is_refused else (SubmitOutcome.STORED, 0))
 
 
 async def test_token_for_cdrs_reads_only_transactions_of_its_own_member(tmp_path, monkeypatch):
