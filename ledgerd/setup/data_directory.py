@@ -141,7 +141,7 @@ def note_data_is_created(config: NodeConfig, node_key: bytes, *, is_standalone: 
     with suppress(OSError, StoreError):
         for permit in _permits_of(config, node_key):
             permit.unlink()
-        # The keys that ``node init`` and ``keygen`` create have a public file. Those of a throwaway cluster do not.
+        # The keys that ``node init`` and ``keygen`` create have a public file. A bare key may be a mounted secret.
         if is_token_uri(config.key) or is_present(config.key.with_suffix(".pub")):
             write_note(config, node_key)
 

@@ -18,6 +18,7 @@ from harness.warm_start import start_program
 
 from chaoslab.releases import Release
 from ledgerd.setup.cluster import ClusterNode
+from ledgerd.setup.data_directory import VAULT, permit_creation
 
 DISK_MIB: Final = 512
 """Takes a chain of some hours. It is memory that is used only as far as files are there."""
@@ -79,6 +80,7 @@ class Machine(LocalNode):
         if self.process is not None and self.process.poll() == 0 and earlier.can_read(self.place.data):
             # It does not read the vault of today, which has nothing in it here.
             shutil.rmtree(self.place.data / "vault", ignore_errors=True)
+            permit_creation(self.place.data, [VAULT], owner_from=self.place.home)
             self.release = earlier
             return "set back to the earlier release"
         return "restarted"

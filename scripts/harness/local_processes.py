@@ -6,6 +6,7 @@ For demonstrations, benchmarks and tests.
 from __future__ import annotations
 
 import contextlib
+import shutil
 import signal
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from harness.cluster_agents import ClusterAgent
 from ledger.errors import LedgerError
 from ledgerd.remote import Client
 from ledgerd.setup.cluster import ClusterNode
+from ledgerd.setup.data_directory import STORE, VAULT, permit_creation
 
 START_SECONDS: Final = 30.0
 STOP_SECONDS: Final = 20.0
@@ -132,6 +134,11 @@ class LocalNode(LocalProcess):
     def new_client(self, timeout_s: float) -> Client:
         """Return another API client with the node's token, for example for another thread."""
         return Client(self.url, self.place.token, timeout_s=timeout_s)
+
+    def replace_disk(self) -> None:
+        """Delete the stopped node's data, and let it start without, as ``ledgerctl node repair --new-vault`` does."""
+        shutil.rmtree(self.place.data)
+        permit_creation(self.place.data, [STORE, VAULT], owner_from=self.place.home)
 
 
 class LocalAgent(LocalProcess):

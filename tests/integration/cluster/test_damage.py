@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 from harness.local_processes import LocalNode, stop_all
@@ -51,7 +50,7 @@ def test_damaged_node_recovers_lost_data_from_peers(tmp_path: Path) -> None:
         assert metric(damaged, "ledgerd_store_damaged") == 0
         newcomer.terminate()
         newcomer.wait_stopped()
-        shutil.rmtree(newcomer.place.data)
+        newcomer.replace_disk()
         newcomer.start()
         newcomer.wait_ready()
         wait_until("the newcomer has all", lambda: all(is_final(newcomer, tx_id) for tx_id in feeder.sent))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -215,7 +214,7 @@ def begin_anew(node: LocalNode) -> LocalNode:
     """A node with an empty data directory knows neither its own key nor beta's: it syncs through both coming up."""
     node.terminate()
     assert node.wait_stopped() == 0
-    shutil.rmtree(node.place.data)
+    node.replace_disk()
     node = WarmNode(node.place, ["--await-admission"])
     node.start()
     node.wait_ready()

@@ -61,7 +61,7 @@ def test_node_suspends_signing_after_disk_loss_or_a_restored_backup(tmp_path: Pa
         last.kill()
         backup = tmp_path / "backup"
         subprocess.run(["cp", "-a", last.place.data, backup], check=True)
-        shutil.rmtree(last.place.data)
+        last.replace_disk()
         assert_waits_and_votes_again(feeder, nodes, last, "lost")
         last.kill()
         shutil.rmtree(last.place.data)

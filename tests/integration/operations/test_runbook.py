@@ -22,6 +22,7 @@ from harness.local_processes import LocalNode, stop_all
 
 from ledger.block import Vote, vote_digest
 from ledger.crypto import PrivateKey
+from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.free_ports import free_ports
@@ -131,6 +132,9 @@ def test_runbook_recovers_an_isolated_node_with_the_wrong_directory(network: Net
         ("data", str(place.home / "other")),
     ):
         set_option(place, name, value)
+    with pytest.raises(LedgerError, match="has no store and no vault"):
+        operator.type("systemctl restart ledgerd")
+    set_option(place, "data", str(place.data))
     operator.type("systemctl restart ledgerd")
     section = "A node is cut off, or behind"
     operator.until(commands(section)[0], lambda said: f"ws://127.0.0.1:{port}" in said)

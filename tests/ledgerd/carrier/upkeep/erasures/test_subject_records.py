@@ -52,8 +52,8 @@ def test_erasure_takes_what_verification_reports(vault, region, national):
     assert found.erase("letter", NOW_MS).records == len(expected)
     assert erased(vault) == expected
     after = verify(vault, region)
-    assert (after.wrong, "vault: no trace of this subject" in after.good) == ([], bool(region))
-    assert any("1 record with this number in national form" in line for line in after.open) == (not region)
+    assert ("vault: no trace of this subject" in after.good) == bool(region)
+    assert ["1 record with this number in national form" in line for line in after.wrong] == ([] if region else [True])
 
 
 def test_hold_on_a_person_protects_records_that_only_mention_the_person(vault):
