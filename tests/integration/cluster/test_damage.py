@@ -30,7 +30,7 @@ def assert_told(node: LocalNode, nodes: list[LocalNode]) -> None:
     found = examine(gather([each.place.url for each in nodes], genesis=None, timeout_s=10))
     damaged = [each for each in found if each.check == "disk" and each.level is Level.BAD]
     assert [node.place.url in each.about for each in damaged] == [True]
-    assert "vault" in damaged[0].todo
+    assert "ledgerctl node repair" in damaged[0].todo
 
 
 def test_damaged_node_recovers_lost_data_from_peers(tmp_path: Path) -> None:

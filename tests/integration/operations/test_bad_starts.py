@@ -79,6 +79,8 @@ def assert_refused(done: subprocess.CompletedProcess[str], *parts: str | Path) -
 
 def alone(place: ClusterNode, home: Path) -> list[str | Path]:
     """Return options that start ``place``'s node on free ports with its data in ``home``; later ones win."""
+    # The tests share the keys, but each begins as a node that has never had data.
+    (place.home / "node.has-data").unlink(missing_ok=True)
     return ["--config", place.config, "--data", home / "data", "--api", "127.0.0.1:0", "--listen", "127.0.0.1:0"]
 
 
