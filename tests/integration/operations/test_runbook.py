@@ -134,6 +134,8 @@ def test_runbook_recovers_an_isolated_node_with_the_wrong_directory(network: Net
         set_option(place, name, value)
     with pytest.raises(LedgerError, match="has no store and no vault"):
         operator.type("systemctl restart ledgerd")
+    # The refusal is plain text, and later tests read the log as JSON.
+    operator.here.log.write_text("")
     set_option(place, "data", str(place.data))
     operator.type("systemctl restart ledgerd")
     section = "A node is cut off, or behind"
