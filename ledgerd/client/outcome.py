@@ -9,9 +9,9 @@ TEMPORARY_STATUSES: Final = frozenset({408, 425, 429, 500, 502, 503, 504, 507})
 """HTTP statuses after which a request may be repeated."""
 
 
-Outcome = Literal["stored", "already stored", "refused"]
+Outcome = Literal["stored", "already stored", "skipped", "refused"]
 """What a node did with a record."""
-State = Literal["stored", "accepted", "included", "final", "void", "expired", "refused", "unknown"]
+State = Literal["stored", "accepted", "included", "final", "void", "expired", "skipped", "refused", "unknown"]
 """The state of a record on its way to a final block; docs/develop/api.md, "From stored to final", explains each."""
 
 
@@ -20,7 +20,7 @@ class SubmitResult:
     """The result of submitting one record.
 
     Attributes:
-        outcome: ``stored``, ``already stored`` or ``refused``.
+        outcome: ``stored``, ``already stored``, ``refused``, or ``skipped`` for a failed attempt that needs no record.
         tx_id: The transaction ID in hex; empty if the record was rejected, or if the CDR is stored but not
             recorded on this chain yet (status 202).
         index: The record's position in the transaction.
@@ -36,7 +36,7 @@ class SubmitResult:
 
     @property
     def is_kept(self) -> bool:
-        """Return whether the node has stored the record."""
+        """Return whether the node has accepted the record or CDR."""
         return self.outcome != "refused"
 
     @property

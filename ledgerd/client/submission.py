@@ -120,7 +120,7 @@ def _parse_result(result: dict[str, Any]) -> SubmitResult:
 
 STATES: Final = ("stored", "accepted", "included", "final")
 """The states of a record, in the order in which it reaches them."""
-SETTLED: Final = frozenset({"final", "void", "expired", "refused"})
+SETTLED: Final = frozenset({"final", "void", "expired", "skipped", "refused"})
 """States that a record never leaves."""
 STATUSES_PER_REQUEST: Final = 64
 POLL_S: Final = 0.2
@@ -185,6 +185,8 @@ def _request_statuses(nodes: Nodes, tx_ids: Sequence[str]) -> Steps[list[_Transa
 
 
 def _record_state(result: SubmitResult, statuses: dict[str, _TransactionStatus]) -> State:
+    if result.outcome == "skipped":
+        return "skipped"
     if result.is_kept and not result.tx_id:
         return "stored"
     status = statuses.get(result.tx_id)

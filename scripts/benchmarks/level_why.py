@@ -53,8 +53,9 @@ def run() -> list[Figure]:
 @contextmanager
 def without_c_modules(directory: Path) -> Iterator[None]:
     """Keep the programs that start in this context from importing the C modules."""
-    blocked = [*C_MODULES, "ledger._native"]
-    (directory / "sitecustomize.py").write_text(f"import sys\nsys.modules.update(dict.fromkeys({blocked}))\n", "ascii")
+    (directory / "sitecustomize.py").write_text(
+        f"import sys\nsys.modules.update(dict.fromkeys({C_MODULES}))\n", "ascii"
+    )
     path = os.pathsep.join([str(directory), *filter(None, [os.environ.get("PYTHONPATH")])])
     with patch.dict(os.environ, PYTHONPATH=path):
         yield
@@ -95,10 +96,9 @@ def _post(client: Client, numbers: range) -> None:
 
 
 def missed_slots(client: Client) -> float:
-    """Return how many of its slots a node has missed."""
+    """Return how many slots the producers have missed."""
     lines = client.get_bytes("/metrics").decode().splitlines()
-    (missed,) = (float(line.split()[-1]) for line in lines if line.startswith("ledgerd_slots_missed_total"))
-    return missed
+    return sum(float(line.split()[-1]) for line in lines if line.startswith("ledgerd_slots_missed_total"))
 
 
 def _measure(client: Client, pid: int, *, name: str, calls: int, target_s: float) -> list[Figure]:

@@ -89,6 +89,7 @@ CI_TESTS = (
     "tests/integration/sip/test_existing_proxy.py",
     "tests/integration/sip/test_proxy_outages.py::test_each_call_is_billed_right_or_reported[kamailio-existing]",
     "tests/integration/sip/test_heard_quality.py::test_each_way_records_what_the_phones_heard[1]",
+    "tests/integration/sip/test_two_members.py",
     "tests/integration/sip/test_wholesale.py",
     # Money.
     "tests/integration/service/test_billed_once.py",

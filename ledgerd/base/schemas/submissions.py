@@ -13,7 +13,6 @@ from ledgerd.base.schemas.types import (
     JsonObject,
     MemberName,
     Readable,
-    ShortId,
     choices,
 )
 
@@ -146,11 +145,12 @@ class Refused(Struct):
 
 
 class RecordResult(Struct):
-    """A record that is stored on disk."""
+    """A record that is stored on disk, or a failed attempt that needs none."""
 
     status: Literal[200, 201, 202]
-    outcome: Outcome
-    record_key: ShortId
+    outcome: Annotated[str, choices("stored", "already stored", "skipped")]
+    record_key: Annotated[str, Meta(pattern="^([0-9a-f]{32})?$")]
+    """Empty if it is `skipped`, like `tx_id` and `url`."""
     tx_id: Annotated[str, Meta(pattern="^([0-9a-f]{64})?$")]
     """Empty with status 202: `ledgerd serve` has stored the CDR, and `warnings` says why this chain has no record."""
     index: Count

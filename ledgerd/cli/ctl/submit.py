@@ -57,7 +57,7 @@ def submit(
     shown: list[SubmitResult] = []
     for number, result in enumerate(client.submit_each(parse_documents(data, where=file), path=path), 1):
         outcomes[result.outcome] += 1
-        if result.problem is None:
+        if result.is_kept and result.outcome != "skipped":
             transactions.setdefault(result.tx_id, result)
         if node.as_json:
             shown.append(result)
@@ -150,7 +150,7 @@ def _result_to_json(result: SubmitResult, states: dict[str, str]) -> dict[str, A
 
 def print_summary(outcomes: Mapping[str, int], states: dict[str, str], wanted_status: str) -> bool:
     """Print on standard error how many records have each status; return whether all have the wanted one."""
-    names = ("stored", "already stored", "refused")
+    names = ("stored", "already stored", "skipped", "refused")
     text = ", ".join(f"{outcomes[name]} {name}" for name in names if outcomes.get(name))
     late = [state for state in states.values() if WAIT_STATES.index(wanted_status) > _status_rank(state)]
     if states:

@@ -88,8 +88,8 @@ async def _with_pauses[T](items: Iterable[T]) -> AsyncIterator[T]:
 class _DocumentResults:
     """The results of the documents processed so far."""
 
-    outcomes: list[Outcome] = field(default_factory=list)
-    """Results of the first documents, at most RESULTS_MAX + 1."""
+    outcomes: list[Outcome | None] = field(default_factory=list)
+    """Results of the first documents, at most RESULTS_MAX + 1. None if one needs no record."""
     refused: list[schemas.Refusal] = field(default_factory=list)
     """The first refused documents, each with its position and error."""
     kept_count: int = 0
@@ -99,9 +99,11 @@ class _DocumentResults:
     is_any_waiting: bool = False
     first_error: LedgerError | None = None
 
-    def add(self, outcome: Outcome, line: int) -> None:
+    def add(self, outcome: Outcome | None, line: int) -> None:
         """Add the result of the next document. line: its first line in the body, if known."""
-        if isinstance(outcome, LedgerError):
+        if outcome is None:
+            self.skipped_count += 1
+        elif isinstance(outcome, LedgerError):
             log_refusal("api", "record refused", outcome)
             self.first_error = self.first_error or outcome
             self.refused_count += 1
@@ -186,10 +188,7 @@ async def store_documents(
         incoming = [record for record, _ in parsed if isinstance(record, IncomingRecord)]
         stored = iter(await _store(ingest, incoming, is_first=not results.count) if incoming else [])
         for record, line in parsed:
-            if record is None:
-                results.skipped_count += 1
-            else:
-                results.add(next(stored) if isinstance(record, IncomingRecord) else record, line)
+            results.add(next(stored) if isinstance(record, IncomingRecord) else record, line)
     if not results.count:
         raise EncodingError("contains no records", where="body", expected="an object, or an array of objects")
     return _batch_response(results, is_array=is_array or results.count > 1 or results.skipped_count > 0)
@@ -241,7 +240,7 @@ def _batch_response(batch: _DocumentResults, *, is_array: bool) -> web.Response:
     if error is None and is_long:
         return json_response(counts, status=status)
     if error is None:
-        stored = [_stored_view(outcome) for outcome in batch.outcomes if isinstance(outcome, StoredRecordResult)]
+        stored = [_stored_view(outcome) for outcome in batch.outcomes if not isinstance(outcome, LedgerError)]
         return json_response(schemas.RecordResults(stored), status=status)
     if batch.count > 1:
         others = "the rest were stored" if batch.kept_count else "nothing was stored"
@@ -250,13 +249,18 @@ def _batch_response(batch: _DocumentResults, *, is_array: bool) -> web.Response:
             hint='Fix the records listed in the "refused" field and resubmit. Duplicates are ignored',
         )
     results = [
-        _stored_view(outcome) if isinstance(outcome, StoredRecordResult) else refused_view(outcome)
+        refused_view(outcome) if isinstance(outcome, LedgerError) else _stored_view(outcome)
         for outcome in batch.outcomes
     ]
     return problem_response(error, **msgspec.structs.asdict(counts), results=msgspec.UNSET if is_long else results)
 
 
-def _stored_view(outcome: StoredRecordResult) -> schemas.RecordResult:
+def _stored_view(outcome: StoredRecordResult | None) -> schemas.RecordResult:
+    if outcome is None:
+        # Senders find each document's result by its position.
+        return schemas.RecordResult(
+            status=200, outcome="skipped", record_key="", tx_id="", index=0, url="", warnings=[]
+        )
     return schemas.RecordResult(
         status=202 if not outcome.tx_id else 201 if outcome.is_new else 200,
         outcome="stored" if outcome.is_new else "already stored",

@@ -350,9 +350,15 @@ async def test_a_failed_attempt_does_not_displace_the_answered_call(api):
 async def test_a_marked_attempt_is_accepted_without_a_record(api):
     busy = next(cdr for cdr in CDRS if cdr["sip_code"] == "486")
     attempt = {**busy, "sip_code": "503", "failed_attempt": "1"}
-    assert await api.post("/v1/ingest/kamailio", attempt) == (200, {"results": []})
+    status, answer = await api.post("/v1/ingest/kamailio", attempt)
+    assert (status, [result["outcome"] for result in answer["results"]]) == (200, ["skipped"])
     status, answer = await api.post("/v1/ingest/kamailio", [attempt, busy])
-    assert (status, len(answer["results"])) == (201, 1)
+    assert (status, [result["outcome"] for result in answer["results"]]) == (201, ["skipped", "stored"])
+    status, answer = await api.post("/v1/ingest/kamailio", [attempt, {**busy, "start_time": "yesterday"}, busy])
+    assert (status, [result["outcome"] for result in answer["results"]]) == (
+        422,
+        ["skipped", "refused", "already stored"],
+    )
 
 
 async def test_batch_with_a_bad_cdr_does_not_report_success(api):

@@ -114,6 +114,12 @@ def test_cdrs_that_are_sent_again_after_a_change_of_trunks_are_duplicates(nodes)
     assert [result.outcome for result in results] == ["already stored"] * 2
 
 
+def test_client_gets_a_result_for_a_failed_attempt(nodes):
+    client = nodes[2].client
+    results = client.submit([cdr(25, sip_code="503", failed_attempt="1"), cdr(25)], path=KAMAILIO)
+    assert client.wait_for_all(results) == ["skipped", "final"]
+
+
 def test_node_of_the_last_release_keeps_linked_records_and_is_named_as_keyless(nodes):
     alpha, _, _, delta = nodes
     (result,) = post(alpha, [cdr(30)], delta)
