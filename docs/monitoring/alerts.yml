@@ -403,9 +403,9 @@ groups:
 
       - alert: LedgerPartnerDisagrees
         expr: >-
-          (sum without (outcome) (ledgerd_pair_calls{outcome=~"differing|only_ours|only_theirs"}) >= 5)
-          / sum without (outcome) (ledgerd_pair_calls{outcome=~"paired|differing|only_ours|only_theirs"}) > 0.02
-          unless ledgerd_pair_silence_seconds > 1800
+          (sum by (job, instance, chain, partner) (ledgerd_pair_calls{outcome=~"differing|only_ours|only_theirs"}) >= 5)
+          / sum by (job, instance, chain, partner) (ledgerd_pair_calls{outcome=~"paired|differing|only_ours|only_theirs"}) > 0.02
+          unless on (job, instance, chain, partner) ledgerd_pair_silence_seconds > 1800
         for: 15m
         labels:
           severity: ticket

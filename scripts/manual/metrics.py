@@ -24,6 +24,7 @@ from ledgerd.intake.agent import http_api as agent
 from ledgerd.node.api import metrics as node
 from ledgerd.node.api.levels.counting_job import CountingJob
 from ledgerd.node.api.levels.metrics import LevelMetrics
+from ledgerd.node.api.pairs.metrics import PairMetrics
 from manual.markup import table, to_markdown
 
 SUFFIXES = {"counter": "_total", "info": "_info"}
@@ -43,6 +44,7 @@ def collect_families() -> dict[str, list[Metric]]:
         "node": [
             *_with_placeholders(node.Metrics).registry.collect(),
             *LevelMetrics(Placeholder(), CountingJob(Placeholder()), int).collect(),
+            *PairMetrics(Placeholder(), int).collect(),
             *CertificateMetrics([]).collect(),
             *TokenMetrics().collect(),
         ],

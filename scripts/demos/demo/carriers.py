@@ -67,7 +67,7 @@ class Terminal:
         """Return a text without the long name of this carrier's folder."""
         return text.replace(f"{self.home}/", "").replace(f"{self.home.parent}/", "")
 
-    def _run(self, module: str, *words: str, status: int = 0) -> str:
+    def _run(self, module: str, *words: str, status: int = 0, may_be_behind: bool = False) -> str:
         done = subprocess.run(
             [sys.executable, "-m", module, *words],
             env={**os.environ, **self.environment, "COLUMNS": COLUMNS},
@@ -76,7 +76,9 @@ class Terminal:
             check=False,
             timeout=COMMAND_S,
         )
-        held(f"{self.name}: {' '.join(words)}: {done.stderr.strip() or done.stdout}", done.returncode == status)
+        is_behind = may_be_behind and "The comparison is incomplete" in done.stderr
+        is_expected = done.returncode == status or is_behind
+        held(f"{self.name}: {' '.join(words)}: {done.stderr.strip() or done.stdout}", is_expected)
         return done.stdout
 
 
@@ -160,8 +162,8 @@ class ServedCarrier(Terminal):
         return {"LEDGERD_HOME": str(self.home), "LEDGERD_CHAIN": self.partner}
 
     def differences(self) -> list[dict[str, Any]]:
-        """Return the calls that this carrier found to differ."""
-        said = self._run("ledgerd.cli.ledgerctl", "differences", "--last", "0", "--json")
+        """Return the calls that this carrier found to differ so far."""
+        said = self._run("ledgerd.cli.ledgerctl", "differences", "--last", "0", "--json", may_be_behind=True)
         return [json.loads(line) for line in said.splitlines()]
 
     def review(self, partner: str, period: str) -> Any:

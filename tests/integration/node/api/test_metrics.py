@@ -18,6 +18,7 @@ from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.node.api.levels.counting_job import CountingJob
 from ledgerd.node.api.levels.metrics import LevelMetrics
 from ledgerd.node.api.metrics import Metrics
+from ledgerd.node.api.pairs.metrics import PairMetrics
 from ledgerd.node.core.monitoring.node_status import KafkaExportStatus
 from p2p.messages import TYPE_BYTES, Peers
 from tests.integration.api_node import KEY, NOW_MS, STRANGER, ApiNode
@@ -50,6 +51,7 @@ async def run_and_scrape() -> str:
     metrics = Metrics(node)
     # The program adds these when it opens its ports.
     metrics.registry.register(LevelMetrics(node, CountingJob(node), node.clock))
+    metrics.registry.register(PairMetrics(node, node.clock))
     metrics.registry.register(CertificateMetrics([]))
     metrics.registry.register(TokenMetrics())
     body, content_type = metrics.render()
