@@ -170,8 +170,13 @@ def _expected_packets_and_loss(
 
 def _clock_hz(reports: Sequence[RtcpReport]) -> int | None:
     """Return the clock rate of a stream by its first and last sender report; None if they do not show it."""
-    sent = sorted((report for report in reports if report.sent_at), key=lambda one: one.sent_at)
-    span = (sent[-1].sent_at - sent[0].sent_at) % (1 << 32) if sent else 0
+    sent = [report for report in reports if report.sent_at]
+    if not sent:
+        return None
+    # The times wrap every 18 hours, so they are ordered by their distance from one of them.
+    earliest_possible = sent[0].sent_at - (1 << 31)
+    sent.sort(key=lambda report: (report.sent_at - earliest_possible) % (1 << 32))
+    span = (sent[-1].sent_at - sent[0].sent_at) % (1 << 32)
     if not _CLOCK_SPAN <= span < 1 << 31:
         return None
     units = (sent[-1].timestamp - sent[0].timestamp) % (1 << 32)

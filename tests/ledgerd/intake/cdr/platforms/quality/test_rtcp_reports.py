@@ -8,14 +8,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from ledger.cdr import Observer, QualityMethod
 from ledger.errors import FieldError
 from ledgerd.intake.cdr.builder import CarrierProfile, build_record
 from ledgerd.intake.cdr.joining import add_quality_reports
+from ledgerd.intake.cdr.platforms.fields import Fields
 from ledgerd.intake.cdr.platforms.parsed_calls import SourcePart
-from ledgerd.intake.cdr.platforms.quality.rtcp_reports import pack_report
+from ledgerd.intake.cdr.platforms.quality.rtcp_reports import pack_report, read_reports
 from ledgerd.intake.cdr.platforms.quality.rtcp_xr import make_rtcp_xr
 from tests.ledgerd.intake.cdr.builder_kit import KEY, SALTS, recorded
 
@@ -132,3 +135,20 @@ def test_packed_asterisk_report_has_the_timestamp_that_the_phone_echoes() -> Non
     version, kind, words, ssrc, ntp, _, packets, _ = struct.unpack_from(">BBHIQIII", packet)
     assert (version, kind, 4 * (words + 1), ssrc, packets) == (0x81, 200, len(packet), 328734866, 250)
     assert ntp >> 16 & 0xFFFFFFFF == 4270593553
+
+
+@given(st.integers(-700, 100), st.sampled_from([16_000, 48_000]), st.randoms(use_true_random=True))
+def test_figures_do_not_depend_on_when_the_time_in_reports_wraps(begin_s, clock_hz, chance) -> None:
+    def reports_of(sender, hz, *, lost, jitter_ms):
+        for count in range(1, 121):
+            second = 61_200 * 65_536 + begin_s + 5 * count
+            sent = struct.pack(">IQIII", sender, (second << 32) + 999_999, second * hz % 2**32, 250 * count, 0)
+            block = struct.pack(">6I", sender ^ 1, lost * count, 250 * count, jitter_ms * hz // 1000, 0, 0)
+            yield (struct.pack(">BBH", 0x81, 200, 12) + sent + block).hex()
+
+    audio = [report for sender in (2, 3) for report in reports_of(sender, clock_hz, lost=0, jitter_ms=10)]
+    video = [report for sender in (4, 5) for report in reports_of(sender, 90_000, lost=25, jitter_ms=50)]
+    reports = audio + video
+    chance.shuffle(reports)
+    (heard,) = read_reports(Fields({"reports": reports}), Observer.BOTH)
+    assert (heard.jitter_us, heard.loss_ppm) == (10_000, 0)
