@@ -130,10 +130,13 @@ def test_leg_that_lost_the_race_to_another_phone_is_skipped():
     assert JSON.skip_reason(CANCELLED) == ""
 
 
+SILENT_AFTER_10_S = {"hangup_cause": "MEDIA_TIMEOUT", "rtp_audio_in_media_packet_count": "500"}
+
+
 def test_media_timeout_is_subtracted_from_the_end_time():
     """FreeSWITCH ended it after 30 seconds without a packet, which nobody talked."""
     whole = call_of(changed())
-    call = call_of(changed(hangup_cause="MEDIA_TIMEOUT", hangup_cause_q850="16", media_timeout="30000"))
+    call = call_of(changed(**SILENT_AFTER_10_S, hangup_cause_q850="16", media_timeout="30000"))
     assert (call.q850_cause, whole.end_ms - call.end_ms) == (102, 30_000)
 
 
@@ -669,8 +672,29 @@ def test_times_fall_back_to_whole_seconds():
     ],
 )
 def test_the_timeout_that_applied_is_subtracted(variables, waited_ms):
-    call = call_of(changed(hangup_cause="MEDIA_TIMEOUT", **variables))
+    call = call_of(changed(**SILENT_AFTER_10_S, **variables))
     assert (call_of(changed()).end_ms - call.end_ms, call.question) == (waited_ms, "")
+
+
+@given(
+    st.integers(0, 4000), *[st.sampled_from([0, 30, 300, 1800])] * 2, st.sampled_from([30, 300, 1800]), st.booleans()
+)
+def test_no_timeout_erases_audio_that_was_received(audio_s, timeout_s, hold_timeout_s, waited_s, is_on_hold):
+    answer_ms = call_of(changed()).answer_ms
+    variables = {
+        "hangup_cause": "MEDIA_TIMEOUT",
+        "progress_media_uepoch": f"{answer_ms}000",
+        "end_uepoch": f"{answer_ms + 1000 * (audio_s + waited_s)}000",
+        "rtp_audio_in_media_packet_count": str(50 * audio_s),
+        "media_timeout": str(1000 * timeout_s),
+        "media_hold_timeout": str(1000 * hold_timeout_s),
+        "hold_events": f"{{{{{answer_ms + 1000 * audio_s}000,0}}}}" * is_on_hold,
+    }
+    call = call_of(changed(**variables))
+    talk_s = (call.end_ms - call.answer_ms) / 1000
+    assert audio_s <= talk_s <= audio_s + waited_s
+    fitting = [wait for wait in (hold_timeout_s * is_on_hold, timeout_s) if 0 < wait <= waited_s]
+    assert (talk_s, call.question) == (audio_s + waited_s - sum(fitting[:1]), "" if fitting else "timed-out")
 
 
 def test_the_timeout_of_a_sip_profile_is_a_question():
