@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from statistics import median_low
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -19,6 +18,7 @@ from ledger.models.quality_rating import PPM
 from ledgerd.intake.cdr.captures.fax_flows import FaxFlows
 from ledgerd.intake.cdr.captures.rtp_streams import COMFORT_NOISE, GAP_US, RtpStreams, Slice
 from ledgerd.intake.cdr.captures.sender_reports import SentReport, confirms_silence
+from ledgerd.intake.cdr.captures.speech_rate import find_bit_rate
 from ledgerd.intake.cdr.captures.stream_matching import StreamMatcher, Track, packed_addresses
 from ledgerd.intake.cdr.platforms.audio_bands import PAYLOAD_TYPES
 from ledgerd.intake.cdr.platforms.codec_names import PACKET_US_DEFAULT, rtp_encoding_name
@@ -32,8 +32,6 @@ from ledgerd.intake.sip.calls import Call, Doubt, Side
 from ledgerd.intake.sip.hangups import LONG_SILENCE_MS, SILENT_MEDIA_MS
 from ledgerd.intake.sip.timeline import DEAD_AIR_MS, EDGE_MS, FOREVER_MS, SUPPRESSED_MS_MAX, Span, Talk, total_ms
 
-SPEECH_OCTETS_MIN: Final = 10
-"""Shorter packets are silence descriptors or telephone events."""
 UNMARKED_PAUSES_MIN: Final = 3
 _STATIC_NAMES: Final = frozenset(name for name, _ in PAYLOAD_TYPES.values())
 _NEVER_SILENT: Final = frozenset({"AMR", "AMR-WB", "EVS", "opus"})
@@ -220,7 +218,6 @@ def _measure(
             events = events + 1
     lost = max(lost, 0)
     jitters = sum(part.jitters for part in parts)
-    speech = [part.octets_max for part in parts if part.octets_max >= SPEECH_OCTETS_MIN]
     heard = Heard(
         observer,
         expected=received + lost,
@@ -228,7 +225,7 @@ def _measure(
         loss_events=min(max(events, 1), lost),
         jitter_us=round(sum(part.jitter_sum_us for part in parts) / jitters) if jitters else 0,
         packet_us=packet_us,
-        bit_rate=_bit_rate(median_low(speech), packet_us, codecs.rated) if speech else 0,
+        bit_rate=find_bit_rate(parts, packet_us, codecs.rated),
         late=min(max(late, 0), received),
     )
     return with_dead_air(heard, dead_air, setup_ms)
@@ -263,12 +260,6 @@ def _gaps(parts: Sequence[Slice], talk: Talk, codecs: _Codecs) -> Iterator[tuple
                 may_pause = codecs.name_at(part) not in _NEVER_SILENT
     is_suppressed = suppresses and may_pause and talk.end_ms - until_ms <= SUPPRESSED_MS_MAX
     yield (until_ms, talk.end_ms), 0, is_announced or is_suppressed
-
-
-def _bit_rate(octets: int, packet_us: int, codec: str) -> int:
-    """Return the bit rate of speech packets, in bit/s. Those of AMR have a header of up to two octets (RFC 4867)."""
-    header = 1 if rtp_encoding_name(codec).startswith("AMR") else 0
-    return 8_000_000 * (octets - header) // packet_us
 
 
 def _is_mute(gap: Span, talk: Talk, sent: Sequence[SentReport], packet_us: int) -> bool:

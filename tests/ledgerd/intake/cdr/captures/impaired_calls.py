@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import random
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -59,6 +59,8 @@ class Way(NamedTuple):
     """The sender is silent, and announces that with comfort noise."""
     jump_at_s: float | None = None
     """The sequence numbers jump by 1,500."""
+    octets_at: Callable[[float], int] | None = None
+    """The size of the packet at a time, if it varies."""
 
 
 @dataclass
@@ -149,6 +151,7 @@ class Script:
             for tick, sequence, fate in self.frames(way):
                 if fate in {"heard", "noise"}:
                     kind, octets = (13, 1) if fate == "noise" else (self.codec.payload_type, self.codec.octets)
+                    octets = way.octets_at(tick / 50) if way.octets_at else octets
                     header = struct.pack(">BBHII", 0x80, kind, sequence % 2**16, ticks * tick, ssrc)
                     packets.append(Packet(self.at_ms(tick / 50), source, destination, header + bytes(octets)))
         return packets

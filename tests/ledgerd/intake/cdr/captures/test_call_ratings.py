@@ -331,3 +331,16 @@ def test_key_presses_alongside_the_audio_do_not_hide_the_codec() -> None:
             packets.append(audio._replace(payload=payload[:2] + number.to_bytes(2) + payload[4:]))
     (call,), _ = read_capture(capture_of(script.sip, packets, script.rtp()[500:]))
     assert (mos_of(call), record_of(call).codec) == (CLEAN, record_of(script.captured()).codec)
+
+
+@pytest.mark.parametrize("talk_s", [0, 1, 3, 7, 9])
+@pytest.mark.parametrize(("speech", "silence"), [(80, 18), (80, 30), (52, 20), (26, 9)])
+def test_opus_is_rated_by_its_speech_however_long_a_side_listens(talk_s: int, speech: int, silence: int) -> None:
+    chance = random.Random(talk_s)
+
+    def octets_at(at_s: float) -> int:
+        return round((speech if at_s % 10 < talk_s else silence) * chance.uniform(0.7, 1))
+
+    listener = Script(codecs.OPUS, 40, to_caller=Way(octets_at=octets_at))
+    talker = Script(codecs.OPUS._replace(octets=speech if talk_s else 80), 40)
+    assert mos_of(listener.captured()) == mos_of(talker.captured())
