@@ -84,7 +84,7 @@ def enter_reading(path: Path, entered: MeteredMonth, profile: Site | None, curre
             readings.pop(entered.month, None)
         elif profile is None:
             what = "the site's country is required for the emissions"
-            raise FieldError(what, where=Setting("kwh"), hint="Set it first")
+            raise FieldError(what, where=Setting("kwh"), hint="Set it first, e.g. with: ledgerctl energy country DE")
         else:
             intensity = intensity_mg_per_kwh(profile.intensity_table, profile.grid_zone) or 0
             readings[entered.month] = MeterReading(wh, profile.grid_zone, profile.intensity_table, intensity)

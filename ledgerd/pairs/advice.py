@@ -49,21 +49,22 @@ def advise_on_setup(relation: Relation) -> Iterator[PairAdvice]:
         fix = "It needs a running standalone node of release 1.10 or later, with its submit key and its secret"
         yield PairAdvice("setup", f"{partner} has not published a pair key, so no calls with it are marked", fix)
     elif not is_marking and version >= LINKS_SINCE_VERSION:
-        text = f"{partner} marks no calls with you yet, so none counts as missing"
+        text = f"{partner} marks no calls with you at present, so none counts as missing"
         command = f"ledgerctl trunks add {member_id} ADDRESS"
         yield PairAdvice("setup", text, f"Ask {partner} to add a trunk for you", command)
 
 
 def advise_on_calls(partner: str, counts: CallCounts, now_ms: int) -> Iterator[PairAdvice]:
     """Yield what the compared calls show."""
-    if calls := counts.reasons["call_ids"]:
-        text = f"The Call-IDs of {_calls(calls)} with {partner} do not match, so none of these counts as missing"
+    if counts.has_changed_call_ids:
+        text = f"The Call-IDs of some calls with {partner} do not match, so none of these counts as missing"
         fix = "If a gateway changes Call-IDs, both members must mark their trunk so. Otherwise, compare your clocks"
         yield PairAdvice("setup", text, fix, f"ledgerctl trunks add {partner} ADDRESS --changes-call-ids")
     for member_id, calls in counts.unmarked.items():
-        text = f"{member_id} has recorded {_calls(calls)} between you without marking them"
-        fix = f"A trunk at {member_id} lacks an address, or one of its nodes lacks the trunk"
-        yield PairAdvice("setup", text, fix)
+        other = "you" if member_id == partner else partner
+        text = f"{member_id} has recorded {_calls(calls)} with {other} that its trunks do not cover"
+        fix = f"{member_id} must add the missing address, or add the trunk on each of its nodes"
+        yield PairAdvice("setup", text, fix, "ledgerctl trunks list")
     if calls := counts.reasons["clocks"]:
         text = f"Your clock and {partner}'s are over a minute apart, so {_calls(calls)} are not compared"
         yield PairAdvice("setup", text, "Synchronise the clocks of both members' SIP servers")

@@ -54,6 +54,8 @@ class MemberRecord(msgspec.Struct, gc=False, kw_only=True):
     from_caller: int
     from_callee: int
     """The packets that reached the member's relay from each end."""
+    has_mixed_sizes: tuple[bool, bool] = (False, False)
+    """Whether the caller's and the callee's packets vary in size, as with comfort noise."""
     rating: Rating | None
     bad_levels: Sequence[str] = ()
 
@@ -91,7 +93,7 @@ class Rating(msgspec.Struct, gc=False):
         return cls(quality.method, quality.band, quality.kind, quality.observer, mean.mos_milli, mean.loss_ppm)
 
     def has_scale_of(self, other: Rating) -> bool:
-        """Return whether two MOS values can be compared."""
+        """Return whether two MOS values have the same method, band and kind."""
         return self.method == other.method and self.band == other.band and self.kind == other.kind
 
 
@@ -108,6 +110,10 @@ def read_member_records(
     records = []
     for (index, record), key in zip(calls, keys, strict=True):
         is_terminating = record.leg is Leg.TERMINATING
+        has_mixed_sizes = (
+            record.octets_sent % (record.packets_sent or 1) > 0,
+            record.octets_received % (record.packets_received or 1) > 0,
+        )
         records.append(
             MemberRecord(
                 member_id=member_id,
@@ -125,6 +131,7 @@ def read_member_records(
                 codec=record.codec,
                 from_caller=record.packets_received if is_terminating else record.packets_sent,
                 from_callee=record.packets_sent if is_terminating else record.packets_received,
+                has_mixed_sizes=has_mixed_sizes[::-1] if is_terminating else has_mixed_sizes,
                 rating=None if record.quality is None else Rating.of(record.quality),
                 bad_levels=(bad_levels and bad_levels(record)) or (),
             )

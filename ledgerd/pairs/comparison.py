@@ -31,6 +31,8 @@ CLOCKS_APART_MS: Final = MINUTE_MS
 """Beyond this, the margin may miss a record."""
 TALK_DIFFERENCE_MS: Final = 2_000
 MOS_DIFFERENCE_MILLI: Final = 500
+SCALES_DIFFERENCE_MILLI: Final = 1_000
+"""Two methods or bands may rate the same call this far apart."""
 WAIT_MS: Final = 5 * MINUTE_MS
 """How long after a call's end the other record is awaited at least."""
 LATE_WAIT_MS: Final = HOUR_MS
@@ -98,8 +100,9 @@ def _compare_pair(pair: CallPair) -> ComparedCall:
     one = first.record
     other = second.record
     differences = []
-    if one.rating and other.rating and one.rating.has_scale_of(other.rating):
-        differences += ["mos"] * (abs(one.rating.mos_milli - other.rating.mos_milli) > MOS_DIFFERENCE_MILLI)
+    if one.rating and other.rating:
+        tolerance_milli = MOS_DIFFERENCE_MILLI if one.rating.has_scale_of(other.rating) else SCALES_DIFFERENCE_MILLI
+        differences += ["mos"] * (abs(one.rating.mos_milli - other.rating.mos_milli) > tolerance_milli)
     if bool(one.answer_ms) != bool(other.answer_ms):
         differences.append("outcome")
     elif (talk_difference_ms := abs(one.talk_ms - other.talk_ms)) > TALK_DIFFERENCE_MS:
@@ -118,6 +121,21 @@ def _sender_by_legs(one: MemberRecord, other: MemberRecord) -> str:
     if one.is_terminating == other.is_terminating:
         return ""
     return other.member_id if one.is_terminating else one.member_id
+
+
+class _Group(NamedTuple):
+    """Calls that can be paired by the same means. Those from before --changes-call-ids say nothing about later ones."""
+
+    sender: str
+    has_number: bool
+
+
+def _group_of(call: MarkedCall) -> _Group:
+    return _Group(call.sender, call.number_key is not None)
+
+
+def _groups_of(first: MarkedCall, second: MarkedCall) -> set[_Group]:
+    return {_group_of(first), _group_of(second)}
 
 
 class _LoneCalls:
@@ -139,6 +157,9 @@ class _LoneCalls:
         first, second = sorted(members)
         self._other_of = {first: second, second: first}
         self._closeness = measure_closeness(pairs)
+        self._answered_pairs = Counter(
+            group for first, second, _ in pairs if first.record.answer_ms for group in _groups_of(first, second)
+        )
         self._paired_call_ids = {
             (call.sender, call.call_key)
             for a, b, _ in pairs
@@ -164,11 +185,11 @@ class _LoneCalls:
                 yield ComparedCall("not_compared", call.sender, call.record, reason=reason)
             else:
                 candidates.append(call)
-        hopeless = self._senders_with_few_matches(candidates)
+        hopeless = self._groups_with_few_matches(candidates)
         for call in candidates:
-            if call.sender in hopeless:
+            if _group_of(call) in hopeless:
                 yield ComparedCall("not_compared", call.sender, call.record, reason="call_ids")
-        yield from self._explain_by_look_alikes([call for call in candidates if call.sender not in hopeless])
+        yield from self._explain_by_look_alikes([call for call in candidates if _group_of(call) not in hopeless])
 
     def _plain_reason(self, call: MarkedCall) -> str:
         if not self._was_other_marking(call):
@@ -197,12 +218,15 @@ class _LoneCalls:
                     return True
         return False
 
-    def _senders_with_few_matches(self, candidates: Sequence[MarkedCall]) -> set[str]:
-        """Return the directions in which both members have more calls without a pair than with one."""
-        lone = Counter((call.sender, call.is_ours) for call in candidates)
-        paired = Counter(first.sender for first, _, _ in self._pairs if first.record.answer_ms)
-        at_both = {sender: min(lone[sender, True], lone[sender, False]) for sender, _ in lone}
-        return {sender for sender, count in at_both.items() if count > paired[sender] and count >= FEW_MATCHES_LONE_MIN}
+    def _groups_with_few_matches(self, candidates: Sequence[MarkedCall]) -> set[_Group]:
+        """Return the groups in which both members have more calls without a pair than with one."""
+        lone = Counter((_group_of(call), call.is_ours) for call in candidates)
+        at_both = {group: min(lone[group, True], lone[group, False]) for group, _ in lone}
+        return {
+            group
+            for group, count in at_both.items()
+            if count > self._answered_pairs[group] and count >= FEW_MATCHES_LONE_MIN
+        }
 
     def _explain_by_look_alikes(self, calls: Sequence[MarkedCall]) -> Iterator[ComparedCall]:
         if not calls:
@@ -226,7 +250,7 @@ class _LoneCalls:
         }
         explained = set[tuple[int, str]]()
         unexplained = []
-        changed = Counter[str]()
+        changed = Counter[_Group]()
         for call in calls:
             if (call.id, call.sender) in explained:
                 continue
@@ -241,14 +265,13 @@ class _LoneCalls:
                 if _have_unlike_hashes(first, second):
                     yield _compare_pair(CallPair(first, second, "times"))
                 else:
-                    changed[call.sender] += 1
+                    changed.update(_groups_of(call, twin))
                     yield ComparedCall("not_compared", call.sender, first.record, second.record, reason="call_ids")
-        pairs_by_sender = Counter(first.sender for first, _, _ in self._pairs)
         for call in unexplained:
             if (call.id, call.sender) in explained:
                 continue
             # Where many Call-IDs change, a call that differs in its times has no look-alike either.
-            if 4 * changed[call.sender] > pairs_by_sender[call.sender]:
+            if 4 * changed[_group_of(call)] > self._answered_pairs[_group_of(call)]:
                 yield ComparedCall("not_compared", call.sender, call.record, reason="call_ids")
             else:
                 yield ComparedCall("waiting" if self._is_awaited(call) else "lone", call.sender, call.record)

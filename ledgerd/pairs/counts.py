@@ -32,6 +32,8 @@ class CallCounts:
         calls: by outcome, and by side.
         unmarked: by the member whose trunks do not cover them.
         bad, bad_on_other_side: the pairs that are bad for a level, by the level and the member of the bad record.
+        bad_unlocated: those of ``bad`` whose side is unknown.
+        has_changed_call_ids: a call after the last pair by number has a Call-ID that does not match.
         has_theirs: the other member has marked a call.
         silent_since_ms: as in ``PartnerPairs``. silent_calls: our answered calls from then on.
     """
@@ -42,6 +44,8 @@ class CallCounts:
     unmarked: Counter[str] = field(default_factory=Counter)
     bad: Counter[tuple[str, str]] = field(default_factory=Counter)
     bad_on_other_side: Counter[tuple[str, str]] = field(default_factory=Counter)
+    bad_unlocated: Counter[tuple[str, str]] = field(default_factory=Counter)
+    has_changed_call_ids: bool = False
     has_theirs: bool = False
     silent_since_ms: int | None = None
     silent_calls: int = 0
@@ -54,6 +58,9 @@ class CallCounts:
         self.unmarked += later.unmarked
         self.bad += later.bad
         self.bad_on_other_side += later.bad_on_other_side
+        self.bad_unlocated += later.bad_unlocated
+        remains_changed = self.has_changed_call_ids and not later.methods["number"]
+        self.has_changed_call_ids = remains_changed or later.has_changed_call_ids
         if later.has_theirs:
             self._end_silence()
         self.silent_since_ms = self.silent_since_ms or later.silent_since_ms
@@ -70,16 +77,20 @@ class CallCounts:
             self.silent_calls += 1
         if call.reason:
             self.reasons[call.reason] += 1
+            self.has_changed_call_ids |= call.reason == "call_ids"
             if other is not None and call.reason == "unmarked":
                 self.unmarked[other.member_id] += 1
         elif other is not None:
             self.methods[call.method] += 1
+            self.has_changed_call_ids &= call.method != "number"
             if side := side_of(call, member_id):
                 self.calls[side] += 1
             for record, rival in ((call.record, other), (other, call.record)):
                 for level in record.bad_levels:
                     self.bad[level, record.member_id] += 1
-                    if call.side is not None and call.side.member_id == rival.member_id:
+                    if call.side is None or call.side.place == UNKNOWN:
+                        self.bad_unlocated[level, record.member_id] += 1
+                    elif call.side.member_id == rival.member_id:
                         self.bad_on_other_side[level, record.member_id] += 1
 
     def _end_silence(self) -> None:

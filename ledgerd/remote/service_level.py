@@ -169,7 +169,10 @@ def _scope_words(level: Level) -> tuple[str, bool]:
 def summarise_level(level: Level) -> str:
     """Return a level in one line, for those who have voted on it already."""
     limit = format_limit(level.max_ppm)
-    return f"At most {limit} may be bad. Covered: {_scope_words(level)[0]}. Bad: {_bad_words(level)[0]}."
+    terms = filter(None, map(term_of, _alternatives(parse_rule(level.bad))))
+    also = ", ".join(term.title for term in terms)
+    summary = f"At most {limit} may be bad. Covered: {_scope_words(level)[0]}. Bad: {_bad_words(level)[0]}."
+    return summary + f" Also bad: {also}." * bool(also)
 
 
 def explain_level(level: Level) -> list[str]:

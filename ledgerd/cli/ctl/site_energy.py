@@ -18,7 +18,8 @@ from ledgerd.carrier.installation.site_energy import set_country
 from ledgerd.cli.common.books_client import TIMEOUT_S, connect, download_export
 from ledgerd.cli.common.carrier_defaults import Home, open_node_directory
 from ledgerd.cli.common.energy_assumptions import print_assumptions
-from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.node_or_carrier import NodeUrl, find_node
+from ledgerd.cli.common.options import Json, TokenFile
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 from ledgerd.remote import Client
 
@@ -50,9 +51,12 @@ def metered(
     month: Annotated[str, typer.Argument(help="Such as 2027-01.")],
     kwh: Annotated[str, typer.Argument(help="Kilowatt-hours, including cooling; an empty string removes the reading.")],
     home: Home = None,
+    url: NodeUrl = "",
+    token_file: TokenFile = "",
 ) -> None:
     """Enter the electricity that your own servers used in a month."""
-    _print_report(_connect(home).post("/v1/energy/metered", msgspec.json.encode({"month": month, "kwh": kwh})))
+    client = _connect(home, url, token_file)
+    _print_report(client.post("/v1/energy/metered", msgspec.json.encode({"month": month, "kwh": kwh})))
 
 
 def report(
@@ -64,18 +68,20 @@ def report(
     ] = "",
     out: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a .csv or .xlsx file.")] = None,
     home: Home = None,
+    url: NodeUrl = "",
+    token_file: TokenFile = "",
     as_json: Json = False,
 ) -> None:
     """Show energy and CO2e by customer, or on a node by grid zone, with your own servers apart from the rest."""
+    client = _connect(home, url, token_file)
     if out is not None:
-        download_export(_connect(home), "/v1/energy/export", {"month": month}, out, suffixes=(".csv", ".xlsx"))
+        download_export(client, "/v1/energy/export", {"month": month}, out, suffixes=(".csv", ".xlsx"))
     else:
-        (print_json if as_json else _print_report)(_connect(home).get(f"/v1/energy?{urlencode({'month': month})}"))
+        (print_json if as_json else _print_report)(client.get(f"/v1/energy?{urlencode({'month': month})}"))
 
 
-def _connect(home: Path | None) -> Client:
-    node = open_node_directory(home)
-    return connect(home) if node is None else Client(node.api_url, node.read_token(), timeout_s=TIMEOUT_S)
+def _connect(home: Path | None, url: str, token_file: str) -> Client:
+    return find_node(home, url, token_file, timeout_s=TIMEOUT_S) or connect(home)
 
 
 def _print_report(energy: dict[str, Any]) -> None:

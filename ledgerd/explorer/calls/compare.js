@@ -19,6 +19,7 @@ const DIFFERENCE_SCORE_MAX = 90;
 const TALK_TOLERANCE_MS = 2_000;
 /** So do two MOS values of one scale that differ by at most this, as in the node's pairs. */
 const MOS_TOLERANCE_MILLI = 500;
+const SCALES_TOLERANCE_MILLI = 1_000;
 
 const positionOf = (found) => `${found.tx_id}/${found.index}`;
 
@@ -168,7 +169,7 @@ export function valuesBeside(sides, codecs, known = []) {
   return [
     h("p", { class: differing.length ? "warn" : "soft" }, differing.length
       ? `Differs: ${differing.map((row) => row.name.split(",")[0].replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase())).join(", ")}.` : "No relevant differences.",
-    hasTwoScales ? " The two MOS values have different scales, and are not comparable." : null),
+    hasTwoScales ? " The two MOS values have different scales, so only a large difference counts." : null),
     sideTable(sides, rows),
     h("p", { class: "note" }, "Each carrier measures quality, packets and energy independently, so these values " +
       "may differ slightly."),
@@ -198,8 +199,9 @@ function comparisonRows(sides, codecs) {
   };
   const mean = (show) => (record) => record.quality && show(record.quality.mean);
   const [first, second] = sides.map(({ record }) => record);
-  const isMosOff = Boolean(scaleOf(first)) && scaleOf(first) === scaleOf(second)
-    && Math.abs(first.quality.mean.mos_milli - second.quality.mean.mos_milli) > MOS_TOLERANCE_MILLI;
+  const mosTolerance = scaleOf(first) === scaleOf(second) ? MOS_TOLERANCE_MILLI : SCALES_TOLERANCE_MILLI;
+  const isMosOff = Boolean(first.quality && second.quality)
+    && Math.abs(first.quality.mean.mos_milli - second.quality.mean.mos_milli) > mosTolerance;
   return [
     { ...own("MOS", mean((m) => f.milli(m.mos_milli))), differs: isMosOff },
     own("MOS method", (r) => r.quality && `${f.methodName(r.quality.method)}, ${f.words(r.quality.band)}`),

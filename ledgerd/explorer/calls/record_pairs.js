@@ -18,7 +18,8 @@ export async function showRecordPairs(node, place, codecs, signal) {
     return panel(
       `${way} ${call.member_id}`,
       h("p", { class: call.outcome === "paired" ? null : "warn" }, sentence(call.outcome_text)),
-      call.side_text && h("p", null, h("strong", null, "Packet loss: "), `${call.side_text}.`),
+      call.side_text &&
+        h("p", null, h("strong", null, call.side === "unknown_side" ? "Side " : "Packet loss: "), `${call.side_text}.`),
       sides.length === 2 && valuesBeside(sides, codecs),
       h(
         "p",

@@ -33,7 +33,7 @@ def alpha(tmp_path_factory):
 async def open_count(page, node, caption, column):
     await page.add_init_script(f"sessionStorage.setItem('ledgerd-token', '{node.place.token}')")
     await page.goto(node.place.url)
-    await page.get_by_role("link", name="Pairs", exact=True).click()
+    await page.get_by_role("link", name="Pairs", exact=True).first.click()
     table = page.get_by_role("region", name=caption)
     await expect(table).to_contain_text(DAY)
     columns = await table.get_by_role("columnheader").all_text_contents()

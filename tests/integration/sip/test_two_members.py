@@ -173,5 +173,6 @@ async def test_loss_is_located_and_no_member_is_wrongly_named(tmp_path):
             (calls[name],) = alpha.client.record_pairs(record["tx_id"], record["index"])
     # On a busy machine, delay can make any call bad, and then has no side.
     sides = {name: None if "not packet loss" in call["side_text"] else call["side"] for name, call in calls.items()}
-    assert {name: side for name, side in sides.items() if side not in CASES[name].allowed} == {}, calls
+    wrong = {name: calls[name] for name, side in sides.items() if side not in CASES[name].allowed}
+    assert not wrong, str(wrong)
     assert {(call["direction"], "talk" in call["differences"]) for call in calls.values()} == {("outgoing", False)}

@@ -9,8 +9,9 @@ from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.intake.cdr.pair_linker import PairTrunk
 from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.intake.vault.pair_settings import Period
+from ledgerd.pairs.advice import advise_on_calls
 from ledgerd.pairs.call_records import find_marked_calls
-from ledgerd.pairs.counts import describe_call
+from ledgerd.pairs.counts import CallCounts, describe_call
 from tests.ledgerd.pairs.pair_kit import NOW_MS, START_MS, Member
 
 AT_ALPHA = {"src_ip": address_of(""), "dst_ip": address_of("beta")}
@@ -50,6 +51,7 @@ def one_call(at_alpha, at_beta, **both):
         ({"mos_avg": "2.5"}, {"mos_avg": "4.4"}, ["mos"]),
         ({"mos_avg": "3.9"}, {"mos_avg": "4.4"}, []),
         ({"mos_avg": "2.5"}, {}, []),
+        ({"mos_avg": "2.5", "codec_a": "G722/8000"}, {"mos_avg": "4.4", "codec_a": "PCMA/8000"}, ["mos"]),
         ({}, {"talk_s": 62}, []),
         ({}, {"talk_s": 62.1}, ["talk"]),
         ({}, {"sip_code": "487", "talk_s": 0}, ["outcome"]),
@@ -113,6 +115,9 @@ def test_no_member_is_named_in_doubt(at_alpha, at_beta, reason):
 def test_loss_in_both_directions_is_located_if_both_agree():
     to_callee = lossy(is_lost_before=False, packets_b="2700")
     assert one_call(to_callee, reverse(to_callee)).side == "between"
+    alike = to_callee | {"mos_avg_a": "2.6", "loss_avg_a": "10"}
+    assert one_call(alike, reverse(alike)).side == "between"
+    assert one_call(alike, alike).side == "unknown_side"
     # Each member's own end hears badly.
     assert one_call(reverse(lossy(is_lost_before=False)), lossy(is_lost_before=False)).side == "unknown_side"
 
@@ -124,6 +129,33 @@ def test_early_media_that_makes_up_for_the_senders_loss_does_not_blame_the_recei
         packets = 50 * (60 + ringing_s) * (100 - loss_percent) // 100
         fields = lossy(is_lost_before=True, loss_percent=loss_percent, packets_a=str(packets), pdd_ms="500")
         assert one_call(fields, fields, ringing_s=ringing_s + 0.5).side in {"our_side", "unknown_side"}, ringing_s
+
+
+@pytest.mark.parametrize(
+    ("talk_s", "loss_percent", "unsent_s", "noise_packets"),
+    [(15, 5, 1, 0), (25, 5, 1, 0), (20, 10, 2, 0), (500, 8, 25, 0), (500, 8, 55, 0), (500, 8, 40, 7)],
+)
+def test_sender_that_starts_late_or_pauses_is_not_blamed_for_later_loss(talk_s, loss_percent, unsent_s, noise_packets):
+    packets = 50 * (talk_s - unsent_s)
+    octets = (12 + 160) * (packets - noise_packets) + (12 + 1) * noise_packets
+    fields = media_fields(1000 * talk_s, loss_percent=loss_percent)
+    fields |= {"talk_s": talk_s, "packets_a": str(packets), "octets_a": str(octets), "pdd_ms": "900"}
+    assert one_call(fields, fields).side == "unknown_side"
+
+
+def test_calls_from_before_the_option_for_changed_call_ids_hide_no_missing_call():
+    alpha = Member("alpha").record([cdr(number, AT_ALPHA) for number in range(8)])
+    beta = Member("beta").record([cdr(number, AT_BETA, call_id=f"new-{number}") for number in range(8)])
+    alpha.records += Member("alpha", changes_call_ids=True).record([cdr(n, AT_ALPHA) for n in range(8, 12)]).records
+    changed = [cdr(number, AT_BETA, call_id=f"new-{number}") for number in (8, 10, 11)]
+    beta.records += Member("beta", changes_call_ids=True).record(changed).records
+    calls = alpha.compare(beta)
+    assert [call.outcome for call in calls[-4:]] == ["paired", "lone", "paired", "paired"]
+    counts = CallCounts()
+    for call in calls:
+        counts.add_call(call, "alpha")
+    assert counts.reasons["call_ids"]
+    assert list(advise_on_calls("beta", counts, NOW_MS)) == []
 
 
 def with_lone_call(beta_cdrs=(), **options):

@@ -75,7 +75,7 @@ def _print_causes(causes: LevelCauses) -> None:
     )
     if causes.analysed < causes.covered:
         print_line(f"The groups are from a sample of {format_count(causes.analysed, 'call')}. The days are exact.")
-    for ranking in causes.rankings:
+    for ranking in causes.rankings if causes.bad else ():
         print_line("")
         print_rows([{ranking.by: group.name, **_cells(causes.max_ppm, group)} for group in ranking.groups])
         if ranking.total > len(ranking.groups):

@@ -32,9 +32,10 @@ from ledgerd.carrier.mediation.trunks.trunks_file import (
 )
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.node_or_carrier import NodeUrl, find_node
 from ledgerd.cli.common.options import Json, TokenFile, refuse_unused_options, warn_unused_options
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
-from ledgerd.cli.ctl.trunks.on_node import assign_on_node, declare_on_node, find_node, list_node_trunks, remove_on_node
+from ledgerd.cli.ctl.trunks.on_node import assign_on_node, declare_on_node, list_node_trunks, remove_on_node
 from ledgerd.cli.ctl.trunks.output import print_declared, print_preview, print_proposals, print_seen
 from ledgerd.intake.cdr.pair_linker import PairTrunk
 from ledgerd.intake.cdr.trunks.assigned import Trunk
@@ -44,9 +45,6 @@ from ledgerd.remote import Client
 
 trunks_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Show and assign the trunks of your partners.")
 
-NodeUrl = Annotated[
-    str, typer.Option("--url", "--node", help="Address of a standalone node's API. [default: that of your node]")
-]
 Partner = Annotated[
     str, typer.Argument(help="Partner name. Use your own name for trunks that do not belong to a partner.")
 ]

@@ -5,9 +5,7 @@ Source: docs/operate/pairs.md, "Add a trunk".
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -15,10 +13,7 @@ import msgspec
 from ledger.errors import ConfigError
 from ledgerd.base.schemas.pairs import PairAdvice
 from ledgerd.carrier.mediation.trunks.trunks_file import format_trunk, parse_trunk
-from ledgerd.cli.common.carrier_defaults import open_node_directory
-from ledgerd.cli.common.options import LOCAL_URL, read_token
 from ledgerd.cli.common.output import print_json, print_line, print_rows
-from ledgerd.cli.common.plain_node import open_plain_node
 from ledgerd.cli.ctl.trunks.output import describe_conditions, print_seen
 from ledgerd.cli.ctl.trunks.pairs import print_advice
 from ledgerd.intake.cdr.pair_linker import PairTrunk
@@ -26,24 +21,8 @@ from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD, is_same_network
 from ledgerd.intake.cdr.trunks.transfers import unused_name
 from ledgerd.remote import Client
-from ledgerd.setup.carrier_location import home_path, is_initialised
 
 PATH: Final = "/v1/pair-trunks"
-
-
-def find_node(home: Path | None, url: str, token_file: str) -> Client | None:
-    """Return a client of the node whose trunks are meant; None if they are a carrier's. Raises ConfigError."""
-    if not url and is_initialised(home_path(home)):
-        return None
-    token = read_token(os.environ.get("LEDGERCTL_TOKEN", ""), token_file)
-    url = url or ("" if home else next(iter(os.environ.get("LEDGERCTL_URL", "").split()), ""))
-    if url:
-        node = open_node_directory(home)
-        is_own = node is not None and url.rstrip("/") in node.local_urls and not token_file
-        return Client(url, node.read_token() if node and is_own else token)
-    if (node := open_plain_node(home)) is not None:
-        return Client(node.api_url, token if token_file else node.read_token())
-    return Client(LOCAL_URL, token) if token and not home else None
 
 
 def list_node_trunks(client: Client, *, as_json: bool) -> None:
@@ -99,8 +78,8 @@ def remove_on_node(client: Client, partner: str, texts: Sequence[str]) -> None:
             raise ConfigError(what, where="TRUNKS", expected=" | ".join(own), actual=text)
         unwanted |= named
     result = _change(client, remove=sorted(unwanted))
-    _print_trunks({name: trunk for name, trunk in _trunks_in(result).items() if trunk.partner == partner})
-    print_line(f"Records that were made so far keep their links, which {partner} can still read.")
+    _print_trunks(_trunks_in(result))
+    print_line("Records that were made so far keep their links.")
 
 
 def _declare(partner: str, trunk: Trunk) -> PairTrunk:
@@ -144,7 +123,9 @@ def _print_result(result: Mapping[str, Any], partner: str) -> None:
         )
     advice = msgspec.convert(result["advice"], list[PairAdvice])
     print_advice(advice)
-    if not advice:
+    if partner == result["member_id"]:
+        print_line(f"{partner} is your own member, so these calls are not compared with anyone.")
+    elif not advice:
         print_line(f"The trunk applies to new CDRs. To compare their records, run: ledgerctl pairs {partner}")
 
 

@@ -153,7 +153,7 @@ def _print_calls(calls: Sequence[PairedCall], own: str, member: str) -> None:
             print_line(f"  {record.member_id:<{max(len(own), len(member))}}  {_describe_record(record)}")
         scales = {record.mos_scale for record in (call.ours, call.theirs) if record and record.mos_scale}
         if len(scales) > 1:
-            print_line(f"  MOS not comparable: {' and '.join(sorted(scales))}")
+            print_line(f"  different MOS scales: {' and '.join(sorted(scales))}")
         if call.side_text:
             print_line(f"  packet loss {call.side_text}" if call.side != "unknown_side" else f"  side {call.side_text}")
 

@@ -56,6 +56,7 @@ from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE
 from ledgerd.pairs.advice import Relation, advise_on_calls, advise_on_setup
 from ledgerd.pairs.call_records import find_marked_calls, read_member_records
 from ledgerd.pairs.counts import CallCounts, describe_call, outcome_of, side_of, sum_counts
+from ledgerd.remote.service_level import tested_paths
 
 DEFAULT_DAYS: Final = 7
 CALLS_DEFAULT: Final = 100
@@ -65,6 +66,8 @@ KINDS: Final = (*OUTCOMES, *SIDES, "notable")
 """``notable`` stands for the calls that differ, are at only one member, or are bad."""
 _NOTABLE: Final = frozenset({"differing", "only_ours", "only_theirs", *SIDES})
 _PAGE: Final = re.compile(r"([0-9]{1,15})-([0-9]{1,20})-([a-z0-9-]{0,32})")
+_AUDIO_FIGURE: Final = re.compile(r"^quality\..*(mos_milli|r_milli|loss|lost)")
+"""The fields that packet loss affects."""
 _REQUESTS: Final = web.AppKey("pairing requests", LongRequests)
 
 
@@ -266,7 +269,8 @@ async def _count_sides(app: web.Application, month: str) -> list[LevelSides]:
     partners = list((await job.partners()).values())
     votes = StoredVotes(node.store, node.genesis, await stored_final(node))
     levels = [adopted.level for adopted in (await asyncio.to_thread(votes.levels_at_end, month)).levels]
-    if not levels:
+    about_audio = {level.name for level in levels if any(map(_AUDIO_FIGURE.search, tested_paths(level)))}
+    if not about_audio:
         return []
     names = {level.to_rule().name: level.name for level in levels}
     from_ms, until_ms = month_span_ms(month)
@@ -275,12 +279,15 @@ async def _count_sides(app: web.Application, month: str) -> list[LevelSides]:
     total = sum_counts(counts for by_day in counted.values() for counts in by_day.values())
     sides = []
     for (rule, member_id), bad in sorted(total.bad.items()):
+        if names[rule] not in about_audio:
+            continue
+        unknown = total.bad_unlocated[rule, member_id]
         other_side = total.bad_on_other_side[rule, member_id]
         others = "a partner" if member_id == node.member_id else "you"
         text = (
             f"{member_id}: {other_side:,} of its {format_count(bad, 'bad call')} with {others} "
             "likely lost packets on the other side"
-        )
+        ) + f"; the side of {unknown:,} is unknown" * bool(unknown)
         sides.append(LevelSides(names[rule], member_id, bad, other_side, text))
     return sides
 

@@ -70,6 +70,8 @@ class TrunkChange(Struct, forbid_unknown_fields=True):
 class TrunkChangeResult(Struct):
     """The trunks after a change."""
 
+    member_id: str
+    """Your own."""
     trunks: dict[str, PairTrunk]
     advice: list[PairAdvice]
     """The steps that are missing before the calls on the added trunks are compared."""
@@ -163,7 +165,7 @@ async def post_trunks(request: web.Request) -> TrunkChangeResult:
     )
     if trunks and not had_trunks:
         advice += _allowance_advice(state, member_id, now_ms)
-    return TrunkChangeResult(trunks, advice, examined, matched)
+    return TrunkChangeResult(member_id, trunks, advice, examined, matched)
 
 
 def _apply_change(change: TrunkChange, state: State, present: Mapping[str, PairTrunk]) -> dict[str, PairTrunk]:
