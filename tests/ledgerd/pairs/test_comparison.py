@@ -115,7 +115,8 @@ def test_no_member_is_named_in_doubt(at_alpha, at_beta, reason):
 def test_loss_in_both_directions_is_located_if_both_agree():
     to_callee = lossy(is_lost_before=False, packets_b="2700")
     assert one_call(to_callee, reverse(to_callee)).side == "between"
-    alike = to_callee | {"mos_avg_a": "2.6", "loss_avg_a": "10"}
+    alike = to_callee | dict.fromkeys(("mos_avg_a", "mos_avg_b", "loss_avg_a", "loss_avg_b"), "")
+    alike |= {"mos_avg": "2.6", "loss_avg": "10"}
     assert one_call(alike, reverse(alike)).side == "between"
     assert one_call(alike, alike).side == "unknown_side"
     # Each member's own end hears badly.
