@@ -97,8 +97,8 @@ def _find_dialog_problem(parameters: Mapping[tuple[str, str], str], platform: st
     mode = parameter("db_mode")
     url = parameter("db_url", "")
     period_s = parameter("db_update_period", "60")
-    if parameter("enable_dmq") != "0" or parameter("dialog_replication_cluster") != "0":
-        # Another proxy has them.
+    if platform == "opensips" and parameter("dialog_replication_cluster") != "0":
+        # Another proxy has them. Kamailio's DMQ is not enough: it sends a dialog's variables only with the INVITE.
         return ""
     if mode == "0":
         return "dialogs are not stored, so a restart would lose every call in progress"

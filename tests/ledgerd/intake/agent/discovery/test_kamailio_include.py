@@ -89,6 +89,7 @@ def test_limitation_is_noted(tmp_path: Path, old: str, new: str, note: str) -> N
     [
         ({"db_mode": 0}, r'(?s)not stored.*db_sqlite.*"sqlite:////var/lib/kamailio/dialogs.db"'),
         ({"db_url": '"text:///db"'}, "only at shutdown"),
+        ({"db_mode": 0, "enable_dmq": 1}, "not stored"),
         ({"db_url": '"mysql://a@db/sip"', "db_mode": 3}, "only at shutdown"),
         ({"db_url": '"mysql://a@db/sip"', "db_mode": 2}, "every 60 seconds"),
         ({"db_url": '"sqlite:///db"'}, "SQLite's lock"),
