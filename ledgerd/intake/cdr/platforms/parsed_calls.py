@@ -282,6 +282,8 @@ class SourcePart(msgspec.Struct, gc=False):
     """The stage of the call at which the levels were reported; each quality has its own."""
     notes: tuple[str, ...] = ()
     """Notes of a quality report, as in ``SourceCall.notes``. Those of a beginning or an end are in ``call``."""
+    other_leg: str = ""
+    """The callee's leg, if a report is about both legs of one call. Its qualities then name their observers."""
 
 
 Source = SourceCall | SourcePart
@@ -307,6 +309,8 @@ def qualities_for(call: SourceCall, part: SourcePart) -> tuple[SourceQuality, ..
     """
     if not part.of_leg:
         return part.qualities
+    if part.other_leg:
+        return part.qualities if (part.of_leg, part.other_leg) == tuple(call.legs) else ()
     if part.of_leg not in call.legs:
         return ()
     observer = Observer.CALLER if part.of_leg == call.legs[0] else Observer.CALLEE

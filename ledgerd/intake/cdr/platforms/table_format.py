@@ -84,8 +84,13 @@ CUCM_CDR = TableFormat(
     parties=("origLegCallIdentifier",),
 )
 CUCM_CMR = TableFormat(
-    needs=require_each((*_CUCM_ID, "callIdentifier", "varVQMetrics")),
-    times=("callIdentifier",),
+    # CUCM's export has both sides of a call in one row.
+    needs=(
+        *require_each(_CUCM_ID),
+        RequiredColumns(("callIdentifier", "origLegCallIdentifier")),
+        RequiredColumns(("varVQMetrics", "origVarVQMetrics")),
+    ),
+    times=("callIdentifier", "origLegCallIdentifier"),
     identities=("globalCallID_callId",),
 )
 ASTERISK = TableFormat(

@@ -409,3 +409,17 @@ def outcome(parse, document: bytes) -> type:
         return type(parse(document))
     except LedgerError as error:
         return type(error)
+
+
+def test_exported_cmr_with_both_sides_gives_the_qualities_of_two_cmrs():
+    shared = ("cdrRecordType", "globalCallID_callManagerId", "globalCallID_callId", "globalCallId_ClusterID")
+    figures = ("numberPacketsReceived", "numberPacketsLost", "jitter", "latency", "varVQMetrics")
+    caller, callee = (json.loads(row) for row in CMR_ROWS[2:4])
+    row = {name: caller[name] for name in shared}
+    row |= {"origlegcallIdentifier": caller["callIdentifier"], "destlegidentifier": callee["callIdentifier"]}
+    row |= {side + name: cells[name] for side, cells in (("orig", caller), ("dest", callee)) for name in figures}
+    (document,) = split_documents(CMR, f"{','.join(row)}\n{','.join(row.values())}\n".encode())[0]
+    expected = tuple(quality for part in PARTS[2:4] for quality in qualities_for(CALLS[1], part))
+    assert qualities_for(CALLS[1], CMR.parse(document)) == expected
+    row["destlegidentifier"] = "1"
+    assert qualities_for(CALLS[1], CMR.parse(json.dumps(row).encode())) == ()
