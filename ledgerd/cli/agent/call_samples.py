@@ -10,10 +10,12 @@ from __future__ import annotations
 import asyncio
 import io
 import os
-from collections.abc import Coroutine, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from fnmatch import fnmatchcase
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -31,6 +33,7 @@ from ledgerd.cli.agent.cdr_trial import (
     convert_file,
 )
 from ledgerd.cli.agent.check import UnknownPlatform, choose_adapter
+from ledgerd.cli.agent.file_patterns import choose_patterns
 from ledgerd.cli.common.reading_progress import reading_progress
 from ledgerd.intake.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS
 from ledgerd.intake.agent.discovery.source import CallSource
@@ -60,17 +63,11 @@ from ledgerd.intake.kafka.topic_address import parse_topic_address
 CALLS_MAX: Final = 10
 SAMPLE_DOCUMENTS_MAX: Final = 200
 """Maximum number of CDRs to read from a source: enough to see which data its calls lack."""
+LAST_DOCUMENTS_MAX: Final = 5_000
+"""More than the part of a file that is read can have."""
 FILES_MAX: Final = 30
 TAIL_BYTES: Final = 256 * 1024
 """Number of bytes that are read from the end of a long file, in addition to the line with the column names."""
-FILE_PATTERNS: Final = {
-    "cucm-cdr": "cdr_*",
-    "cucm-cmr": "cmr_*",
-    "freeswitch": "*.json",
-    "freeswitch-xml": "*.xml",
-    "pcap": "*.*cap*",
-}
-"""Patterns for the names of the files that platforms write."""
 
 
 class CallSample(NamedTuple):
@@ -240,27 +237,65 @@ def _sample_folder(
     folder = Path(table["directory"])
     source = table.get("source", "")
     files = [path for path in folder.glob(table.get("pattern", "*")) if path.is_file() and path.name[:1] != "."]
-    files = sorted(files, key=lambda path: path.stat().st_mtime, reverse=True)[:FILES_MAX]
-    watch: dict[str, dict[str, Any]] = {}
+    files.sort(key=lambda path: path.stat().st_mtime, reverse=True)
+    names = defaultdict[str, list[str]](list)
     results: list[TrialResult] = []
     sources = dict(call_source.sources)
-    for file in files:
+    for file in files[:FILES_MAX]:
         try:
             begin = _read_first_bytes(file)
             platform, adapter, more = _detect_platform(begin, source, call_source, options, timezone)
         except ConfigError:
             continue
-        pattern = table.get("pattern") or FILE_PATTERNS.get(platform, f"*{file.suffix}")
-        watch.setdefault(platform, {"source": platform, "directory": str(folder), "pattern": pattern})
+        names[platform].append(file.name)
         sources |= more
         if len(results) < SAMPLE_DOCUMENTS_MAX:
             try:
                 results += _convert_newest_calls(file, begin, adapter, trial)
             except EncodingError as error:
                 results.append(RefusedCdr(0, EncodingError(error.sentence(), where=file.name), ""))
-    if files and not watch:
+    if files and not names:
         raise UnknownPlatform("unrecognised file format", where=str(folder), hint="See docs/connect/mapping.md")
-    return CallSample(replace(call_source, watch=watch or call_source.watch, sources=sources), results)
+    watch: dict[str, dict[str, Any]] = {}
+    for platform, own in names.items():
+        others = {name for each in names.values() for name in each} - set(own)
+        patterns = [table["pattern"]] if "pattern" in table else choose_patterns(platform, own, others)
+        for number, pattern in enumerate(patterns, 1):
+            section = platform if number == 1 else f"{platform}-{number}"
+            watch[section] = {"source": platform, "directory": str(folder), "pattern": pattern}
+    notes = (*call_source.notes, *_notes_on_other_files(files, names, watch))
+    return CallSample(replace(call_source, watch=watch or call_source.watch, sources=sources, notes=notes), results)
+
+
+def _notes_on_other_files(
+    files: Sequence[Path], previewed: Mapping[str, Sequence[str]], watch: Mapping[str, Mapping[str, Any]]
+) -> Iterator[str]:
+    """Yield a sentence on each file that was not recognised, or that no pattern matches. files: the newest first."""
+    recognised = {name for names in previewed.values() for name in names}
+    for place, file in enumerate(files):
+        is_watched = any(fnmatchcase(file.name, table["pattern"]) for table in watch.values())
+        if place < FILES_MAX and file.name not in recognised:
+            fate = "and will be moved to failed/ unless it changes" if is_watched else "so it is skipped"
+            yield f"{file.name}: its format was not recognised, {fate}"
+        elif not is_watched:
+            yield f"{file.name}: its name is unlike those of the {FILES_MAX} newest files, so it is skipped"
+
+
+def read_last_calls(table: Mapping[str, Any], options: AgentConfig, trial: TrialSettings) -> list[ConvertedCall]:
+    """Return the calls at the end of a followed file, or in a directory's newest files; none if it is unreadable."""
+    adapter = Adapters(options.sources).by_name.get(table.get("source", ""))
+    if adapter is None or not {"follow", "directory"} & table.keys():
+        return []
+    results = list[TrialResult]()
+    with suppress(OSError, EncodingError):
+        if "follow" in table:
+            files = [Path(table["follow"])]
+        else:
+            found = Path(table["directory"]).glob(table.get("pattern", "*"))
+            files = sorted(filter(Path.is_file, found), key=lambda path: path.stat().st_mtime)[-FILES_MAX:]
+        for file in files:
+            results += _convert_newest_calls(file, _read_first_bytes(file), adapter, trial, most=LAST_DOCUMENTS_MAX)
+    return [result for result in results if isinstance(result, ConvertedCall)]
 
 
 def _read_first_bytes(file: Path) -> bytes:
@@ -291,16 +326,18 @@ def _detect_platform(
     return platform, adapter, own
 
 
-def _convert_newest_calls(file: Path, begin: bytes, adapter: Adapter, trial: TrialSettings) -> list[TrialResult]:
+def _convert_newest_calls(
+    file: Path, begin: bytes, adapter: Adapter, trial: TrialSettings, *, most: int = SAMPLE_DOCUMENTS_MAX
+) -> list[TrialResult]:
     """Convert the newest CDRs of a file as an agent would, and return the results."""
     with file.open("rb") as stream:
         has_rows = adapter.table is not None or begin[:1] == b"{" or is_system_log(begin)
         if not has_rows or file.stat().st_size <= 2 * TAIL_BYTES or begin.startswith(GZIP_MAGIC):
             with reading_progress(stream, file.name) as read:
-                return list(islice(convert_file(adapter, gunzip_reader(read), trial), SAMPLE_DOCUMENTS_MAX))
+                return list(islice(convert_file(adapter, gunzip_reader(read), trial), most))
         has_names = adapter.table is not None and adapter.table.has_names
         names = stream.readline() if has_names else b""
         stream.seek(-TAIL_BYTES, os.SEEK_END)
         stream.readline()
         newest = io.BytesIO(names + stream.read())
-        return list(islice(convert_file(adapter, newest.read, trial), SAMPLE_DOCUMENTS_MAX))
+        return list(islice(convert_file(adapter, newest.read, trial), most))
