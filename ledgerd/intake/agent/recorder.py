@@ -309,7 +309,9 @@ class Recorder:
         yet wait until then. If this raises StoreError, nothing was changed.
         """
         batch = BuiltBatch(now_ms)
-        made = zip(self.builder.build_all(documents, batch.now_ms), documents, strict=True)
+        # An emergency call does not wait for quality reports.
+        builder = self.builder.without_report_waits()
+        made = zip(builder.build_all(documents, batch.now_ms), documents, strict=True)
         ready = {
             outcome.entry.record_key: CandidateRecord(outcome, (frame,))
             for outcome, frame in made

@@ -16,6 +16,7 @@ from ledger.errors import StoreError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.spool_files import spool_id
 from ledgerd.intake.agent.agent_service import PURGE_POLL_S, PURGE_S, AgentService, VaultLocation
+from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.inputs.intake import Intake
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.agent.spool.writer import SpoolWriter
@@ -61,6 +62,11 @@ class SpoolService(AgentService):
     @abstractmethod
     def history_ms(self) -> int:
         """Return the age of the oldest calls that can be recorded."""
+
+    @property
+    @abstractmethod
+    def join_timeouts(self) -> JoinTimeouts:
+        """Return how long documents wait for others of their call."""
 
     def _open_directory(self, stack: contextlib.ExitStack) -> None:
         self._spool = Spool(self.directory, reserve_bytes=self._reserve_bytes)

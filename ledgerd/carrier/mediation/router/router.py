@@ -234,6 +234,11 @@ class Router(SpoolService):
             self._note_gap(db)
 
     @property
+    def join_timeouts(self) -> JoinTimeouts:
+        """Return how long documents wait for others of their call."""
+        return self._settings.times
+
+    @property
     def history_ms(self) -> int:
         """Return how far back an account accepts calls."""
         return HISTORY_MS

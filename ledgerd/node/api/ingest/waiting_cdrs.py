@@ -1,4 +1,4 @@
-"""Diverts the CDRs of a direct post that need a person's answer to the agent, where they wait for it.
+"""Diverts the CDRs of a direct post to the agent, where they wait for a person's answer or for quality reports.
 
 Source: docs/connect/agent.md, "Questions".
 """
@@ -6,15 +6,19 @@ Source: docs/connect/agent.md, "Questions".
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
+from ledger.emergency_priority import is_urgent_record
 from ledgerd.intake.agent.dead_letters.waiting_cdrs import Waiting
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
 from ledgerd.node.api.ingest.batch import Parsed
 from ledgerd.node.api.record_intake import IncomingRecord, Outcome, RecordStore, StoredRecordResult
+
+AWAITS_REPORTS: Final = "the call waits for its quality reports, because join_wait_s is set"
 
 
 class QuestioningIntake:
@@ -25,6 +29,7 @@ class QuestioningIntake:
     ) -> None:
         self._intake = agent.intake
         self._adapter = agent.adapters.by_kind[DocumentKind.KAMAILIO]
+        self._awaits_reports = agent.join_timeouts.report_wait_ms(self._adapter.name) > 0
         self._build = build
         self._store = store
 
@@ -33,9 +38,14 @@ class QuestioningIntake:
         answered = list(map(self._with_answer, documents))
         records = await self._build([document for document, _ in answered])
         return [
-            replace(record, waits_for=question) if question and isinstance(record, IncomingRecord) else record
+            self._mark_waiting(record, question) if isinstance(record, IncomingRecord) else record
             for record, (_, question) in zip(records, answered, strict=True)
         ]
+
+    def _mark_waiting(self, record: IncomingRecord, question: str) -> IncomingRecord:
+        awaits_reports = self._awaits_reports and record.refusal is None and not is_urgent_record(record.item)
+        reason = question or (AWAITS_REPORTS if awaits_reports else "")
+        return replace(record, waits_for=reason) if reason else record
 
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store records durably, and the CDRs of those that wait; return the result of each, in order."""

@@ -18,6 +18,7 @@ from tests.integration.node.api.api_kit import OWNER, serving
 from tests.integration.node.api.governance.test_decisions_api import Member
 from tests.integration.node.recording_kit import ASYNC, KAMAILIO, RecordingNode, calls_of
 from tests.unpacking import install_release
+from tests.waiting import wait_until
 
 END_S = NOW_MS // 1000 - 10
 DAY = NOW_MS // DAY_MS
@@ -158,3 +159,23 @@ def test_sensitive_calls_that_release_1_9_recorded_either_way_are_recognised_eit
         node.wait_until_drained()
         assert calls_of(node.final_records()) == {call["call_id"]: 2 for call in calls}
         assert node.get("/v1/status")["agent"]["dead_letters"] == 0
+
+
+def test_call_waits_for_its_report_if_told_to_but_an_emergency_call_does_not(tmp_path):
+    config = tmp_path / "node.toml"
+    config.write_text('region = "GB"\n[sources.kamailio]\njoin_wait_s = 2\n')
+    heard, urgent, spooled = (recording_kit.cdr(n, to=f"sip:{to}@host.test") for n, to in enumerate((1234, 999, 999)))
+    report = (
+        f"VQSessionReport: CallTerm\r\nCallID: {heard['call_id']}\r\nLocalID: <sip:a@host.test>\r\n"
+        "RemoteID: <sip:b@host.test>\r\nOrigID: <sip:a@host.test>\r\nLocalMetrics:\r\nSessionDesc:PD=PCMA SR=8000\r\n"
+        "PacketLoss:NLR=0.2 JDR=0.0\r\nDelay:RTD=60 IAJ=2\r\nQualityEst:MOSLQ=4.3 MOSCQ=4.2\r\n"
+    )
+    with RecordingNode(tmp_path, "--config", config) as node:
+        node.start()
+        as_report = {"Content-Type": "application/vq-rtcpxr"}
+        assert node.ask("/v1/ingest/vq-report", report.encode(), headers=as_report)[0] == 202
+        assert [node.ask(KAMAILIO, each)[0] for each in (heard, urgent)] == [202, 201]
+        assert node.ask(KAMAILIO, spooled, headers=ASYNC)[0] == 202
+        records = wait_until("three records", lambda: len(found := node.final_records()) == 3 and found)
+    (rated,) = (record for record in records if record["private"]["call_id"]["value"] == heard["call_id"])
+    assert rated["record"]["quality"]["mean"]["mos_milli"] == 4_200
