@@ -38,8 +38,8 @@ def test_connect_adds_a_source_that_the_node_reads_and_lists(node, option):
     done = run_program("ledgerd.cli.ledgerctl", "connect", file, "--region", "GB", option, place, folder=node.desk)
     assert done.returncode == 0, done.stderr
     assert ("systemctl restart ledgerd" in done.stdout, "no energy" in done.stdout) == (True, False)
-    assert set(before.splitlines()) <= set(config.read_text().splitlines())
-    assert tomllib.loads(config.read_text()).keys() - tomllib.loads(before).keys() == {"region", "watch"}
+    assert set(before.splitlines()) - {'region = ""'} <= set(config.read_text().splitlines())
+    assert tomllib.loads(config.read_text()).keys() - tomllib.loads(before).keys() == {"watch"}
     assert load_config({}, {}, config).region == "GB"
 
     assert len(node.start().wait_for_records(2)) == 2
@@ -114,7 +114,7 @@ def test_the_report_is_signed_with_the_nodes_key_and_recounted_with_a_token(node
 
 
 def test_a_command_that_needs_billing_says_so(node):
-    commands = ("trunks list", "books close 2026-12", "sources confirm 1", "dispute list", "differences beta")
+    commands = ("trunks propose", "books close 2026-12", "sources confirm 1", "dispute list", "differences beta")
     for words in map(str.split, (*commands, "copy-database copy.duckdb")):
         done = node.ctl(*words)
         assert (done.returncode, "this command needs billing" in done.stderr) == (1, True), (words, done.stderr)

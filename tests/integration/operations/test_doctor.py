@@ -218,6 +218,7 @@ def test_doctor_passes_a_healthy_network_and_reports_a_stopped_node(tmp_path: Pa
             # Nothing is archived, backfilled or sent to Kafka here, and no proxy reports calls. There is no standby,
             # no TLS, no carrier's directory and no failed job.
             assert {each["check"] for each in findings} == set(CHECKS) - {
+                "pairs",
                 "certificate",
                 "keys",
                 "mail",

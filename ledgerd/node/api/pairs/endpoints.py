@@ -119,10 +119,11 @@ async def _partners(request: web.Request, name: str | None) -> list[Partner]:
 
 async def get_pairs(request: web.Request) -> PairSummaryAnswer:
     """Count how your records and each partner's compare, by the day of the calls. The partner gets the same result."""
-    require_exchange(request)
+    request.app[CONTEXT].tokens.require(request, "private")
     last = read_day(request, "to", _today(request))
     days = read_days(request, first_by_default=last - DEFAULT_DAYS + 1, last=last)
     member = request.query.get("member")
+    require_exchange(request)
     partners = await _partners(request, member)
     work = partial(_summarise, request.app, partners, days)
     return PairSummaryAnswer(await request.app[_REQUESTS].wait_for(("summary", member, days), work))
@@ -175,9 +176,9 @@ class _Listing(NamedTuple):
 
 async def get_calls(request: web.Request) -> PairedCalls:
     """List a day's calls with a member, with both records of each."""
-    require_exchange(request)
+    request.app[CONTEXT].tokens.require(request, "private")
     kind = request.query.get("kind", "")
-    if kind and kind not in KINDS:
+    if "kind" in request.query and kind not in KINDS:
         raise FieldError("invalid kind", where="kind", expected=suggest_name(kind, KINDS), actual=kind)
     limit = request.query.get("limit", str(CALLS_DEFAULT))
     if not (re.fullmatch("[0-9]{1,5}", limit) and 1 <= int(limit) <= CALLS_MAX):
@@ -192,6 +193,7 @@ async def get_calls(request: web.Request) -> PairedCalls:
         after=(int(page[1]), int(page[2]), page[3]),
         limit=int(limit),
     )
+    require_exchange(request)
     (partner,) = await _partners(request, listing.member)
     work = partial(_list_calls, request.app[PAIRING_JOB], partner, listing)
     return await request.app[_REQUESTS].wait_for(listing, work) or PairedCalls(None)
@@ -220,8 +222,9 @@ async def _list_calls(job: PairingJob, partner: Partner, listing: _Listing) -> P
 
 async def get_record_pairs(request: web.Request) -> PairedCalls:
     """Find the other member's record of a call. A transit call has one at each side, and most calls have none."""
-    require_exchange(request)
+    request.app[CONTEXT].tokens.require(request, "private")
     tx_id, index = record_position(request)
+    require_exchange(request)
     work = partial(_find_record, request.app, tx_id, index)
     return PairedCalls(await request.app[_REQUESTS].wait_for((tx_id, index), work))
 
@@ -256,9 +259,10 @@ async def _find_record(app: web.Application, tx_id: bytes, index: int) -> list[P
 
 async def get_level_sides(request: web.Request) -> LevelSidesAnswer:
     """Count how many of the bad calls between you and your partners likely lost their packets on the other side."""
-    require_exchange(request)
+    request.app[CONTEXT].tokens.require(request, "private")
     month = request.query.get("month", month_of(_today(request)))
     check_month(month)
+    require_exchange(request)
     work = partial(_count_sides, request.app, month)
     return LevelSidesAnswer(await request.app[_REQUESTS].wait_for(("sides", month), work))
 

@@ -18,7 +18,7 @@ from ledger.state.allowance import allowance_uses
 from ledger.state.state import State
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.base.http.errors import NotConfigured
+from ledgerd.base.http.errors import NotConfigured, NotFound
 from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route, file_response
 from ledgerd.base.runtime.spelling import suggest_name
@@ -100,8 +100,8 @@ def require_exchange(request: web.Request, role: str = "private") -> KeyExchange
     if KEY_EXCHANGE not in request.app:
         if context.parts.vault is not None:
             hint = "A carrier compares its calls under an agreement, on the partner's account"
-            raise NotConfigured("only a standalone node pairs calls by its trunks", hint=hint)
-        raise NotConfigured("this node records no calls", hint="Give it the member's submit key and secret")
+            raise NotFound("only a standalone node pairs calls by its trunks", hint=hint)
+        raise NotFound("this node records no calls", hint="Give it the member's submit key and secret")
     if context.node.member_id is None:
         raise NotConfigured("this node's member has not been admitted yet")
     return request.app[KEY_EXCHANGE]
@@ -136,9 +136,9 @@ async def get_trunks(request: web.Request) -> PairTrunks:
 
 async def post_trunks(request: web.Request) -> TrunkChangeResult:
     """Add and remove trunks, from the next CDR on. The calls on them are marked for the partner."""
-    exchange = require_exchange(request)
     context = request.app[CONTEXT]
     context.tokens.require(request, "transactions")
+    exchange = require_exchange(request)
     change = await read_json(request, TrunkChange, bytes_max=BODY_BYTES_MAX)
     member_id = context.node.member_id or ""
     state = context.node.engine.head.chain.state

@@ -166,6 +166,7 @@ def within() -> Iterator[tuple[str, dict[str, Any]]]:
     written = {("/v1/route", "callee")}
     only_together = {("/v1/producers/forecast", name) for name in ("kind", "item", "member_id")}
     # A period must end after it begins, and has a greatest length.
+    only_together |= {("/v1/pairs", "from")}
     only_together |= {("/v1/levels/why", "from"), ("/v1/energy", "month"), ("/v1/energy/export", "month")}
     return (
         (path, one)
