@@ -31,6 +31,7 @@ from ledgerd.base.schemas.governance import (
 )
 from ledgerd.base.schemas.levels import Breach, LevelWarning
 from ledgerd.base.schemas.pairs import PairSummaryAnswer, TrunkSuggestion
+from ledgerd.base.schemas.records import CountedTwice
 from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
 from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
@@ -252,6 +253,7 @@ class NodeAnswers:
         pending_since_ms: when the pending change of the voting set was scheduled.
         unvoted_slots: by the key id of each voter that lags, the slot of the first final block after its last vote.
         pairs: None if the node pairs no calls, or the token may not see them.
+        counted_twice: None if the node's release cannot search for such calls.
         proof: None without a genesis file.
         unanswered: the paths without an answer, each with the reason.
     """
@@ -271,6 +273,7 @@ class NodeAnswers:
     pairs: PairSummaryAnswer | None = None
     trunk_partners: frozenset[str] = frozenset()
     trunk_suggestions: Sequence[TrunkSuggestion] = ()
+    counted_twice: CountedTwice | None = None
     keys: list[Key] | None = None
     members: list[MemberAnswer] | None = None
     recent: RecentBlocks | None = None

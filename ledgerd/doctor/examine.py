@@ -19,6 +19,7 @@ from ledgerd.doctor.job_findings import findings_of_jobs
 from ledgerd.doctor.level_findings import findings_of_levels
 from ledgerd.doctor.node_findings import findings_of_nodes
 from ledgerd.doctor.pair_findings import findings_of_pairs
+from ledgerd.doctor.repeat_findings import findings_of_repeats
 from ledgerd.doctor.time_left import (
     EXPIRY_ADVICE,
     FREE_BAD_BYTES,
@@ -72,6 +73,7 @@ def examine(answers: Answers) -> list[DoctorFinding]:
             *findings_of_votes(answers),
             *findings_of_levels(answers),
             *findings_of_pairs(answers),
+            *findings_of_repeats(answers),
             *of_agents,
             *of_settlement,
         ]

@@ -33,6 +33,7 @@ from ledgerd.base.schemas.governance import (
 )
 from ledgerd.base.schemas.levels import Breach, LevelWarning
 from ledgerd.base.schemas.pairs import PairSummaryAnswer, TrunkSuggestion
+from ledgerd.base.schemas.records import CountedTwice
 from ledgerd.doctor.answers import (
     AgentAnswers,
     Answers,
@@ -69,6 +70,7 @@ PAIRS_REQUESTS_MAX: Final = 5
 """A node holds each request for two seconds while it is pairing."""
 DECISIONS: Final = "/v1/decisions"
 GOVERNANCE: Final = "/v1/governance"
+COUNTED_TWICE: Final = "/v1/records/counted-twice"
 START_HINT: Final = (
     "Check that the service is running, and that this is the api address shown in its log. If it is down "
     "or hung, restart it"
@@ -311,6 +313,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
         votes=ask(GOVERNANCE, list[OpenVote], "votes") if proposals or (decisions and decisions.decisions) else None,
         breaches=None if levels is None else levels.breaches,
         level_warnings=None if levels is None else levels.level_warnings,
+        counted_twice=_ask_for_counted_twice(client, unanswered),
         keys=keys,
         members=members,
         recent=recent,
@@ -318,6 +321,16 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
         pending_since_ms=pending.time_ms if pending is not None else None,
         unanswered=unanswered,
     )
+
+
+def _ask_for_counted_twice(client: Client, unanswered: dict[str, str]) -> CountedTwice | None:
+    try:
+        return read_answer(_get(client, COUNTED_TWICE), CountedTwice)
+    except LedgerError as error:
+        lacks_route = isinstance(error, ApiFault) and error.status == 404
+        if not lacks_route:
+            unanswered[COUNTED_TWICE] = error.sentence()
+        return None
 
 
 class _Trunk(msgspec.Struct):

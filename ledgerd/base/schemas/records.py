@@ -108,6 +108,22 @@ class FollowedRecords(Struct):
     """Pass it as `block` together with `cursor`; empty if the node lacks that block."""
 
 
+class RepeatedCall(Struct):
+    """A call with two records that count."""
+
+    record_key: str
+    records: list[str]
+    """Each is `TX_ID/INDEX`."""
+
+
+class CountedTwice(Struct):
+    """The calls of the node's member that count twice."""
+
+    calls: list[RepeatedCall]
+    from_ms: int
+    """The calls that were set up from this time on have been searched."""
+
+
 class SearchedBlocks(Struct, kw_only=True):
     """The blocks that a result covers."""
 

@@ -417,7 +417,7 @@ def restore(
     if homes:
         typer.echo(f"Start the services, and run ledgerctl doctor to see which CDRs since {made} you need to resend.")
     elif kind in {"installation", "snapshot"}:
-        typer.echo(f"Start the services, and resend the CDRs since {made}. No call is counted twice.")
+        typer.echo(f"Start the services, and resend the CDRs since {made}. Calls that the chain has are left out.")
     for gap in filter(None, map(read_books_gap, homes)):
         typer.echo(f"{gap.text}. {REMEDY} with ledgerctl books confirm.")
 

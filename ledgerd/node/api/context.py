@@ -38,6 +38,7 @@ class ApiParts:
         profile: settings for building call records from CDRs; without it, no CDRs are accepted.
         has_agent: an agent is going to be connected, to write the records.
         has_partners: the agent adds the partner references of agreements to records, so that their calls are settled.
+        restored_ms: when the node first ran after a restore; 0 once the lost CDRs have been resent.
         pairs_calls: the node is standalone, and has an agent to give its trunks to.
         links: the file with the keys of the member's agreements.
         is_open_to_anyone: reading needs no token, although the node is not for development.
@@ -62,6 +63,7 @@ class ApiParts:
     profile: CarrierProfile | None = None
     has_agent: bool = False
     has_partners: bool = False
+    restored_ms: int = 0
     pairs_calls: bool = False
     links: Path | None = None
     is_open_to_anyone: bool = False
@@ -99,6 +101,11 @@ class Context:
     vault_reader: VaultReader | None
     ingest: RecordIntake | None
     metrics: Metrics
+
+    @property
+    def is_catching_up_after_restore(self) -> bool:
+        """Whether the chain may have records of this node's member that neither its vault nor its store has."""
+        return bool(self.parts.restored_ms) and not self.node.has_caught_up
 
 
 CONTEXT: web.AppKey[Context] = web.AppKey("context", Context)

@@ -3,7 +3,10 @@
 The ledger compares record keys only within a minute, and at its edges. One CDR of a call may have its ringing time and
 another not, so a second node or agent, or a restored one, could have the call count twice. Nodes must agree on what
 counts, so this check is no rule of the chain: a node applies it to what its own member submits. Two records that are
-submitted at the same moment to different nodes still get through.
+submitted at the same moment to different nodes still get through, and ``counted_twice`` finds them.
+
+A vault recognises a call whatever its times are. A restored one lacks the calls since its backup, so those that
+ended before the restore are searched as far as an adapter lets two CDRs of a call differ.
 
 Source: docs/connect/agent.md, "What delivery promises".
 """
@@ -11,32 +14,37 @@ Source: docs/connect/agent.md, "What delivery promises".
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from consensus.engine import Engine
-from consensus.rows import read_block, read_final_id
 from ledger.cdr import CallRecord, read_records, record_keys_of_calls
 from ledger.codec import decode_noncanonical
 from ledger.errors import ArchiveUnavailable
-from ledger.state.record_pages import has_key
-from ledger.storage.store import Store, record_keys_key
+from ledger.state.record_pages import KEY_BYTES, has_key, split_keys
+from ledger.storage.store import Store
 from ledger.transaction import Kind, Transaction
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import RINGING_MS_MAX as RESENT_DIFFERENCE_MS_MAX
+from ledgerd.node.core.key_rows import read_key_rows, read_transaction_ids
 
 RINGING_MS_MAX: Final = 3 * MINUTE_MS
 """How long a call may ring: the default of SIP's timer C."""
 PENDING_SEARCHED_MAX: Final = 500
 """How many of the latest transactions that are not final are searched. Older ones exist only during an outage."""
 OTHER_SETUP: Final = "another agent or node has recorded this call and leg with another setup time"
-_HEIGHT_BYTES: Final = 8
+RESENT_KEYS_MAX: Final = 250_000
+"""How many of the nearest keys a resent call is compared with. They hold up the event loop for about 30 ms."""
+_SCANNED_MINUTES: Final = 10
 _LAST_INDEXED_MS: Final = (1 << 31) * MINUTE_MS
 
 
 class OtherMinutes:
     """Searches the chain and the pool for one request. Use it in the event loop, and do not keep it."""
 
-    def __init__(self, engine: Engine, store: Store, member_id: str) -> None:
+    def __init__(self, engine: Engine, store: Store, member_id: str, restored_ms: int = 0) -> None:
+        """restored_ms: when the node first ran after a restore; 0 if no CDRs are being resent."""
+        self._restored_ms = restored_ms
         self._engine = engine
         self._store = store
         self._member_id = member_id
@@ -53,17 +61,44 @@ class OtherMinutes:
         keys = self._keys_of(records)
         wanted = defaultdict[int, set[bytes]](set)
         for record, key in zip(records, keys, strict=True):
-            for minute in _other_minutes(record):
-                wanted[minute].add(key)
+            for minute in _minutes_of_call(record, RINGING_MS_MAX):
+                if minute != record.setup_ms // MINUTE_MS:
+                    wanted[minute].add(key)
         minutes_by_key = defaultdict[bytes, set[int]](set)
         for minute, candidates in wanted.items():
             for key in self._known_in(minute, candidates):
                 minutes_by_key[key].add(minute)
+        resent = {key: record for record, key in zip(records, keys, strict=True) if self._may_be_resent(record)}
+        for key, minute in self._find_resent(resent) if resent else ():
+            minutes_by_key[key].add(minute)
         return [
             index
             for index, (record, key) in enumerate(zip(records, keys, strict=True))
             if key in minutes_by_key and self._is_repeat(record, key, minutes_by_key[key])
         ]
+
+    def _may_be_resent(self, record: CallRecord) -> bool:
+        return record.end_ms < self._restored_ms
+
+    def _find_resent(self, records: dict[bytes, CallRecord]) -> Iterator[tuple[bytes, int]]:
+        """Yield the minutes that have the keys of these records, as far as a resent CDR can differ."""
+        for minute, groups in self._pending.items():
+            yield from ((key, minute) for _, keys in groups for key in keys.intersection(records))
+        # The ranges of a batch overlap, and each part of them is read once, the nearest first.
+        own_parts = {
+            (record.answer_ms or record.setup_ms) // MINUTE_MS // _SCANNED_MINUTES for record in records.values()
+        }
+        reach = RESENT_DIFFERENCE_MS_MAX // MINUTE_MS // _SCANNED_MINUTES + 1
+        offsets = sorted(range(-reach, reach + 1), key=abs)
+        count = 0
+        for part in dict.fromkeys(own + offset for offset in offsets for own in own_parts):
+            minutes = range(part * _SCANNED_MINUTES, (part + 1) * _SCANNED_MINUTES)
+            is_indexed = minutes.start >= 0 and minutes.stop * MINUTE_MS <= _LAST_INDEXED_MS
+            for row in read_key_rows(self._store, minutes) if is_indexed else ():
+                yield from ((key, row.minute) for key in records.keys() & split_keys(row.keys))
+                count += len(row.keys) // KEY_BYTES
+                if count >= RESENT_KEYS_MAX:
+                    return
 
     def _keys_of(self, records: Sequence[CallRecord]) -> list[bytes]:
         return record_keys_of_calls(self._member_id, [(record.call_commitment, record.leg) for record in records])
@@ -73,7 +108,8 @@ class OtherMinutes:
         return set(self._engine.index.find(minute, keys)).union(*pending)
 
     def _is_repeat(self, record: CallRecord, key: bytes, known_minutes: set[int]) -> bool:
-        minutes = known_minutes.intersection(_other_minutes(record))
+        possible = _minutes_of_call(record, RESENT_DIFFERENCE_MS_MAX if self._may_be_resent(record) else RINGING_MS_MAX)
+        minutes = [minute for minute in known_minutes if minute in possible]
         # In its own minute, the chain itself makes it void.
         if not minutes or self._known_in(record.setup_ms // MINUTE_MS, {key}):
             return False
@@ -90,11 +126,10 @@ class OtherMinutes:
 
     def _final_with(self, key: bytes, minute: int) -> list[bytes]:
         """Return the transactions of the final block that has counted a key; none if this node lacks the block."""
-        rows = self._store.scan(record_keys_key(minute), record_keys_key(minute + 1))
-        heights = [int.from_bytes(name[-_HEIGHT_BYTES:]) for name, row in rows if has_key(row, key)]
-        block_id = read_final_id(self._store, heights[0]) if heights else None
-        block = read_block(self._store, block_id) if block_id is not None else None
-        return [item.tx_id for item in block.body] if block is not None else []
+        heights = [
+            row.height for row in read_key_rows(self._store, range(minute, minute + 1)) if has_key(row.keys, key)
+        ]
+        return read_transaction_ids(self._store, heights[0]) if heights else []
 
     def _answered_in(self, tx_id: bytes) -> set[tuple[bytes, int]]:
         if tx_id not in self._answered:
@@ -112,10 +147,9 @@ def own_records(transaction: Transaction, member_id: str) -> list[CallRecord]:
     return read_records(transaction.items) if is_own else []
 
 
-def _other_minutes(record: CallRecord) -> list[int]:
-    """Return the other minutes in which another CDR of a call may have its setup."""
-    first_ms = max((record.answer_ms or record.setup_ms) - RINGING_MS_MAX, 0)
+def _minutes_of_call(record: CallRecord, ringing_ms: int) -> range:
+    """Return the minutes in which another CDR of a call may have its setup."""
+    first_ms = max((record.answer_ms or record.setup_ms) - ringing_ms, 0)
     # The record has not been validated yet.
-    last_ms = min(record.answer_ms or record.setup_ms + RINGING_MS_MAX, _LAST_INDEXED_MS)
-    own = record.setup_ms // MINUTE_MS
-    return [minute for minute in range(first_ms // MINUTE_MS, last_ms // MINUTE_MS + 1) if minute != own]
+    last_ms = min(record.answer_ms or record.setup_ms + ringing_ms, _LAST_INDEXED_MS)
+    return range(first_ms // MINUTE_MS, last_ms // MINUTE_MS + 1)

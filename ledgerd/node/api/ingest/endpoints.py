@@ -20,7 +20,6 @@ from ledgerd.base.http.request_bodies import count_body_memory, read_body
 from ledgerd.base.schemas.submissions import Refused, TransactionResult, TransactionResults
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
-from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, ROUTER, VIEWED_PARTNER, Context
 from ledgerd.node.api.ingest.awaited_cdrs import build_cdrs
 from ledgerd.node.api.ingest.batch import (
@@ -78,8 +77,10 @@ async def post_records(request: web.Request) -> web.Response:
 
 
 async def json_record_intake(context: Context) -> tuple[RecordIntake, ParseRecords]:
-    """Return what stores records that are submitted as JSON, and what parses them. Raises NotConfigured."""
+    """Return what stores records that are submitted as JSON, and what parses them. Raises LedgerError."""
     ingest, reader = await require_intake(context)
+    if context.is_catching_up_after_restore:
+        raise _catching_up_error()
 
     def parse(document: object) -> IncomingRecord:
         return parse_json_record(
@@ -89,11 +90,18 @@ async def json_record_intake(context: Context) -> tuple[RecordIntake, ParseRecor
     return ingest, parse_each(parse)
 
 
+def _catching_up_error() -> Overloaded:
+    return Overloaded(
+        "the node was restored, and cannot recognise duplicates until it has caught up with its peers",
+        hint="Keep the records and retry later",
+    )
+
+
 async def post_kamailio(request: web.Request) -> web.Response:
     """Accept one or more CDRs of Kamailio's acc_json."""
     context = request.app[CONTEXT]
     intake_for = request.app.get(CDR_INTAKE)
-    if prefers_async(request) and intake_for is None:
+    if (prefers_async(request) or context.is_catching_up_after_restore) and intake_for is None:
         return await post_cdrs(request)
     context.tokens.require(request, "cdr")
     await wait_while_busy(request)
@@ -132,7 +140,7 @@ async def post_transactions(request: web.Request) -> web.Response:
     body = await read_body(request, content_type="application/msgpack", bytes_max=TRANSACTIONS_BODY_BYTES_MAX)
     raws, is_array = split_transactions(body)
     # In a carrier's service, the router has found the duplicates.
-    refusals = {} if CDR_INTAKE in request.app else await _refuse_repeats(context.node, raws)
+    refusals = {} if CDR_INTAKE in request.app else await _refuse_repeats(context, raws)
     others = [raw for place, raw in enumerate(raws) if place not in refusals]
     submitted = iter(await context.node.submit_transactions(others) if others else ())
     results = [refusals.get(place) or next(submitted) for place in range(len(raws))]
@@ -145,12 +153,14 @@ async def post_transactions(request: web.Request) -> web.Response:
     return _batch_response(documents, errors, is_any_new=any(result.status == "stored" for result in results))
 
 
-async def _refuse_repeats(node: Backend, raws: Sequence[bytes]) -> dict[int, SubmissionResult]:
+async def _refuse_repeats(context: Context, raws: Sequence[bytes]) -> dict[int, SubmissionResult]:
     """Return, by index, the refusals of new transactions with which this node's member would count a call twice.
 
-    Each names one record, which the agent makes a dead letter before it signs the others again.
+    Each names one record, which the agent makes a dead letter before it signs the others again. Raises Overloaded
+    if the node cannot tell yet, so that the agent keeps them.
     """
     refusals = {}
+    node = context.node
     member_id = node.member_id or ""
     search = None
     for place, raw in enumerate(raws):
@@ -162,7 +172,9 @@ async def _refuse_repeats(node: Backend, raws: Sequence[bytes]) -> dict[int, Sub
             continue
         if not records or node.store.has_body(tx_id := tx_id_of(transaction.envelope)):
             continue
-        search = search or OtherMinutes(node.engine, node.store, member_id)
+        if context.is_catching_up_after_restore:
+            raise _catching_up_error()
+        search = search or OtherMinutes(node.engine, node.store, member_id, context.parts.restored_ms)
         if repeats := search.find_repeats(records):
             refusals[place] = SubmissionResult(tx_id, "refused", FieldError(OTHER_SETUP, where=f"items[{repeats[0]}]"))
         if len(records) > PARSED_TOGETHER:

@@ -8,6 +8,7 @@ Source: docs/connect/agent.md, "What delivery promises".
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Sequence
 from functools import lru_cache
 from typing import NamedTuple
@@ -16,14 +17,17 @@ from aiohttp import web
 
 from ledger.cdr import CallRecord, read_record, read_records, record_key_of
 from ledger.transaction import Kind
+from ledgerd.base.http.json_responses import json_response
 from ledgerd.base.schemas.chain import Conflicts
+from ledgerd.base.schemas.records import CountedTwice
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
-from ledgerd.node.api.context import CONTEXT
+from ledgerd.node.api.context import CDR_INTAKE, CONTEXT
 from ledgerd.node.api.records.columns import IS_ORIGINAL
 from ledgerd.node.api.records.filters import Condition, Filters, is_one_of
 from ledgerd.node.api.records.record_endpoints import QUERIES
 from ledgerd.node.api.records.table.connections import Session
+from ledgerd.node.core.counted_twice import find_counted_twice
 
 
 class CountedRecord(NamedTuple):
@@ -57,6 +61,17 @@ def find_counted(
     positions = ((bytes.fromhex(tx_id), index) for tx_id, index in rows)
     found = (CountedRecord(tx_id, index, read_record(items_of(tx_id)[index])) for tx_id, index in positions)
     return {record_key_of(member_id, counted.record): counted for counted in found}
+
+
+async def get_counted_twice(request: web.Request) -> web.Response:
+    """Return the calls of this node's member that have two records that count."""
+    context = request.app[CONTEXT]
+    node = context.node
+    now_ms = context.parts.now_ms()
+    if node.member_id is None or CDR_INTAKE in request.app:
+        return json_response(CountedTwice([], now_ms))
+    from_ms = now_ms - node.genesis.parameters.record_window_ms
+    return json_response(await asyncio.to_thread(find_counted_twice, node.store, node.member_id, from_ms, now_ms))
 
 
 async def get_conflicts(request: web.Request) -> Conflicts:

@@ -8,7 +8,7 @@ from ledger.cdr import AudioBand, Leg, MosKind, QualityMethod, Service
 from ledger.models.tables import CODECS
 from ledger.streaming_session import StreamMethod
 from ledgerd.base.http.routes import Content, Parameter, Route, between, file_response, text
-from ledgerd.base.schemas.records import FindRequest, FollowedRecords, OwnFieldsRequest, RecordPage
+from ledgerd.base.schemas.records import CountedTwice, FindRequest, FollowedRecords, OwnFieldsRequest, RecordPage
 from ledgerd.base.schemas.types import MemberName, Moment, choices, matching
 from ledgerd.intake.vault.call_destinations import AllPartiesQuery, DestinationQuery, PartiesQuery
 from ledgerd.node.api.parameters import TX_ID
@@ -106,6 +106,19 @@ ROUTES: Final = (
         ],
         responses={200: Content(FollowedRecords)},
         errors=[404, 503],
+    ),
+    Route(
+        "GET",
+        "/v1/records/counted-twice",
+        counted_records.get_counted_twice,
+        "findCallsCountedTwice",
+        "Find the calls of this node's member that count twice",
+        (
+            "Compares the keys of the latest million records that the chain would still accept, if their setups are "
+            "within an hour of each other. In a carrier's service, which finds duplicates itself, the list is empty."
+        ),
+        responses={200: Content(CountedTwice)},
+        errors=[503],
     ),
     Route(
         "GET",
