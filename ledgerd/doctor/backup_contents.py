@@ -35,6 +35,7 @@ from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.billing.legs.call_database import open_read_only
 from ledgerd.carrier.billing.legs.erased_calls import FILE_PREFIX
 from ledgerd.carrier.installation.books_log import BooksLog
+from ledgerd.carrier.installation.chain_list import CHAIN_LIST_FILE, find_lost_chains
 from ledgerd.carrier.installation.checkpoints import BooksBehind, next_books_range
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.mediation.routed_calls.manifests import ManifestLog
@@ -97,9 +98,11 @@ def open_for_reading(data: Path) -> LevelStore:
 def checks_of_contents(carrier: Carrier, original: Path, coverage: Coverage) -> Checks:
     """Return the checks that the copy of a carrier's directory has all its parts."""
     checks: Checks = {}
-    for partner in find_partners_without_chain(carrier.path, carrier.name):
-        coverage.absent.append(path := carrier.chains_path / partner)
-        coverage.skip(f"{path}, which does not exist although {partner} has trunks")
+    reasons = dict.fromkeys(find_lost_chains(carrier.path), f"{CHAIN_LIST_FILE} names it")
+    reasons |= {partner: f"{partner} has trunks" for partner in find_partners_without_chain(carrier.path, carrier.name)}
+    for name, reason in reasons.items():
+        coverage.absent.append(path := carrier.chains_path / name)
+        coverage.skip(f"{path}, which does not exist although {reason}")
     if carrier.has_run:
         checks[carrier.spool] = partial(check_spool, carrier.spool, carrier.spool / "vault", carrier.secret)
         # A snapshot has that file itself.

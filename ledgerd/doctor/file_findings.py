@@ -23,6 +23,7 @@ from ledgerd.carrier.audit.completeness import find_incomplete_statements
 from ledgerd.carrier.billing.journal.logged_steps import check_no_account_is_lost
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.installation.books_log import open_books_log
+from ledgerd.carrier.installation.chain_list import CHAIN_LIST_FILE, LOST_CHAIN_ADVICE, find_lost_chains
 from ledgerd.carrier.installation.contacts import CHANGED_HINT, read_company_details
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.own_chains import account_names, keeps_own_accounts
@@ -92,6 +93,7 @@ def examine_files(carrier: Carrier) -> Iterator[DoctorFinding]:
             check_key_file_lengths(vault)
         except StoreDamaged as error:
             yield bad("files", str(error.where), error.summary(), error.hint)
+    yield from _check_chain_list(carrier)
     yield from _check_contacts(carrier)
     yield from examine_accounts(carrier)
     yield from _check_link_keys(carrier.own_chain)
@@ -125,6 +127,14 @@ def damaged_file(file: Path, error: LedgerError) -> DoctorFinding:
     """Return the finding about a file that cannot be read."""
     is_elsewhere = error.where and not str(error.where).endswith(str(file))
     return bad("files", str(file), f"{error.where}: {error.summary()}" if is_elsewhere else error.summary(), RESTORE)
+
+
+def _check_chain_list(carrier: Carrier) -> Iterator[DoctorFinding]:
+    try:
+        for name in find_lost_chains(carrier.path):
+            yield bad("files", str(carrier.chains_path / name), "this chain has been lost", LOST_CHAIN_ADVICE)
+    except LedgerError as error:
+        yield damaged_file(carrier.path / CHAIN_LIST_FILE, error)
 
 
 def _check_contacts(carrier: Carrier) -> Iterator[DoctorFinding]:

@@ -20,6 +20,7 @@ from ledgerd.carrier.audit.chains import ChainSummary
 from ledgerd.carrier.audit.context import AuditContext
 from ledgerd.carrier.audit.sources import CarrierFiles, ChainFiles, list_chains
 from ledgerd.carrier.audit.units import ALL_DAYS
+from ledgerd.carrier.installation.chain_list import CHAIN_LIST_FILE, find_lost_chains
 
 FindExcessAge = Callable[[int, str], str]
 """Returns a sentence if a block of this time and description is too old; else an empty string."""
@@ -41,8 +42,11 @@ def check_coverage(context: AuditContext, find_excess_age: FindExcessAge) -> Non
     """Set up to when the audit holds, and note what lies beyond its source. Call it after all chains were read."""
     files = context.files
     findings = context.findings
-    for partner in find_partners_without_chain(files.root, files.name):
+    partners = list(find_partners_without_chain(files.root, files.name))
+    for partner in partners:
         findings.skip(f"The chain with {partner}, which {_TRUNKS_FILE} names but chains/ does not have")
+    for name in sorted(set(find_lost_chains(files.root)).difference(partners)):
+        findings.skip(f"Chain {name}, which {CHAIN_LIST_FILE} names but chains/ does not have")
     if files.kind != "export" and not context.uses_vault:
         findings.skip("The vaults, because of --no-vault")
     for chain in find_chains_without_vault(files, context.report.chains) if context.uses_vault else ():

@@ -35,6 +35,7 @@
     workers.json          how each worker is recognised
     invitations/          invitations that were sent or received and are not complete
     chains/NAME/          see Chain
+    chains.list           their names, from their first start on
 
 Source: docs/start/two-carriers.md, "The carrier's directory".
 """

@@ -30,6 +30,7 @@ from ledgerd.base.runtime.tasks import cancel_tasks, wait_for_event
 from ledgerd.base.runtime.ticks import until_tick_s
 from ledgerd.carrier.billing.journal.own_journal import JournalEntry
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
+from ledgerd.carrier.installation.chain_list import add_to_chain_list
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys
 from ledgerd.carrier.installation.mail_outbox import MailOutbox
 from ledgerd.carrier.installation.mail_server import read_mail_server
@@ -253,6 +254,7 @@ class CarrierService:
             before = seen
             seen = _state_of_chains(self.carrier.chains_path)
             if is_changed or seen != before:
+                self._list_chains()
                 self._start_and_stop_chains()
                 self._announce_closings()
                 self.update_routes()
@@ -381,6 +383,13 @@ class CarrierService:
 
     def _pricing_copy(self) -> PricingCopy | None:
         return None if (new_legs := self.new_legs) is None else new_legs.pricing_copy
+
+    def _list_chains(self) -> None:
+        try:
+            add_to_chain_list(self.carrier.path, [chain.name for chain in self.carrier.stored_chains()])
+        except StoreError as error:
+            # The chains have to start on a full disk too. Their next change or start adds them.
+            get_log("service").warning("list of chains not updated", error=error.sentence())
 
     def _start_and_stop_chains(self) -> None:
         chains = self.carrier.chains()

@@ -35,7 +35,7 @@ DISPENSABLE = {
     "carrier": (
         *REBUILT,
         *("agent-copies/*", "agent/cursor", "agent/id", "trunks.history", "traffic-sums.duckdb"),
-        *("activity.jsonl", "alarms.json", "alerts.json", "*/own-records/partner"),
+        *("activity.jsonl", "alarms.json", "alerts.json", "chains.list", "*/own-records/partner"),
     ),
 }
 """The programs start and record calls whatever becomes of these."""

@@ -44,6 +44,7 @@ OPTIONAL = {
             "*/agent-spool *",
             "*/calls-served *",
             "*/trunks.history *",
+            "*/chains.list *",
         ),
         *("*/agent/cursor *", "*/agent/id *", "*/agent/watch*", "* alpha/books.head *", "*/agent/FORMAT remove"),
         # The node's CDR was posted directly, so its one segment is empty.

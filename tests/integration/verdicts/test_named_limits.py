@@ -75,7 +75,19 @@ def test_doctor_accepts_a_chain_that_was_moved_out_as_the_manual_says(world):
     assert "directory is missing" in ask_doctor(world)
     for words in (f"remove beta {ADDRESSES['beta']}", f"add alpha b --address {ADDRESSES['beta']} --billed-elsewhere"):
         succeed("ledgerctl", "trunks", *words.split(), "--home", "alpha")
+    listed = world.root / "alpha/chains.list"
+    listed.write_text(listed.read_text().replace("beta\n", ""))
     assert "beta" not in ask_doctor(world)
+
+
+def test_a_lost_chain_is_named_although_no_trunk_leads_to_it(world):
+    world.alpha.carrier.trunks.write_text("")
+    shutil.rmtree("alpha/chains/beta")
+    assert "Chain beta, which chains.list names" in run("ledger-verify", "carrier", "alpha").out
+    assert run("ledgerctl", "backup", "alpha", BACKUP, "--force").status == 1
+    erasure = run("ledgerctl", "erase", "+442079469999", "--verify", "--home", "alpha")
+    assert (erasure.status, "chain beta" in erasure.out) == (1, True), erasure
+    assert "this chain has been lost" in ask_doctor(world)
 
 
 def test_snapshot_without_the_own_chains_index_fails(world):

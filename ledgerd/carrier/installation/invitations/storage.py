@@ -12,6 +12,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors, replace_file
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_key, read_private_file, stored_secret
+from ledgerd.carrier.installation.chain_list import find_lost_chains
 from ledgerd.carrier.installation.directory import Carrier, Chain, ChainKeys, ChainSettings
 from ledgerd.carrier.installation.invitations.messages import REPLY_BYTES_MAX, Offer
 
@@ -71,13 +72,14 @@ def _has_key(existing: Chain, key: PrivateKey) -> bool:
 def install_chain(carrier: Carrier, offer: Offer, keys: ChainKeys) -> Chain:
     """Create the chain of a confirmed offer, or return it if an interrupted attempt has created it already.
 
-    A private chain is named after the partner. If the name is taken, as by a closed chain, it gets a number.
+    A private chain is named after the partner. If the name is taken, as by a closed or lost chain, it gets a number.
     """
     base = offer.others(carrier.name)[0] if offer.kind == "private" else offer.genesis.name
     settings = ChainSettings(
         shared=offer.kind != "private", peers=offer.peers_of(carrier.name), await_admission=offer.kind == "admit"
     )
-    names = chain([base], (f"{base}-{number}" for number in count(2)))
+    lost = find_lost_chains(carrier.path)
+    names = (name for name in chain([base], (f"{base}-{number}" for number in count(2))) if name not in lost)
     while (existing := Chain(carrier, next(names))).path.exists():
         if _has_key(existing, keys.node):
             return existing

@@ -22,6 +22,7 @@ from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.billing.books.books_file import BooksFile
 from ledgerd.carrier.billing.books.records import Entry, MonthlyFee, Reversal
+from ledgerd.carrier.installation.chain_list import find_lost_chains, list_chain_directories
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.invoice_checks import StoredChecks
 from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls, RoutedCall
@@ -223,10 +224,14 @@ def places_of(carrier: Carrier) -> list[Place]:
     """Return a carrier's vaults in the order in which calls pass them."""
     intake = Place("", carrier.spool / "vault", carrier.secret, carrier.spool, carrier.has_run)
     # Not ``carrier.chains()``: a chain that has lost its settings still has its vault.
-    chains = [Chain(carrier, path.name) for path in sorted(carrier.chains_path.glob("[!.]*/"))]
+    lost = find_lost_chains(carrier.path)
+    chains = [Chain(carrier, name) for name in (*list_chain_directories(carrier.path), *lost)]
     return [
         intake,
-        *(Place(each.name, each.data / "vault", each.member_secret, each.spool, each.has_run) for each in chains),
+        *(
+            Place(each.name, each.data / "vault", each.member_secret, each.spool, each.has_run or each.name in lost)
+            for each in chains
+        ),
     ]
 
 
