@@ -17,7 +17,14 @@ from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.facts import AccountFacts
 from ledgerd.carrier.billing.books.records import Entry, FeeEnd, MonthlyFee, Record, Share
 from ledgerd.carrier.billing.books.replay import AccountKey
-from ledgerd.carrier.billing.books.requests import Author, MonthlyFeeRequest, choose_currency, parse_money, require_text
+from ledgerd.carrier.billing.books.requests import (
+    Author,
+    MonthlyFeeRequest,
+    choose_currency,
+    masked_alike_error,
+    parse_money,
+    require_text,
+)
 from ledgerd.rating.periods import EPOCH, Days, format_period, parse_period, period_of
 
 START_DAYS_MAX: Final = 731
@@ -39,22 +46,29 @@ def start_fee(
     first_day, _ = _parse_month(request.first_month, _FIRST_MONTH)
     if abs(first_day - author.today) > START_DAYS_MAX:
         raise ConfigError("must be within two years of today", where=_FIRST_MONTH, actual=request.first_month)
+    typed = require_text(request.reference, "reference")
     fee = MonthlyFee(
         id=secrets.token_hex(4),
         partner=request.partner,
         currency=currency,
         face_amount=parse_money(request.amount, currency),
         creditor=request.creditor,
-        reference=mask_telephone_numbers(require_text(request.reference, "reference")),
+        reference=mask_telephone_numbers(typed),
         first_day=first_day,
         actor=author.actor,
         time_ms=author.time_ms,
     )
     ended = last_days(books)
     running = (other for other in books.records(MonthlyFee) if other.id not in ended)
-    is_repeat = any(replace(other, id=fee.id, actor=fee.actor, time_ms=fee.time_ms) == fee for other in running)
-    if is_repeat:
+    same_terms = {
+        other.reference: other.id
+        for other in running
+        if replace(other, id=fee.id, reference=fee.reference, actor=fee.actor, time_ms=fee.time_ms) == fee
+    }
+    if typed in same_terms:
         return []
+    if fee.reference in same_terms:
+        raise masked_alike_error(f"monthly fee {same_terms[fee.reference]}", fee.reference)
     _refuse_restored_months(books, fee)
     if fee.creditor == "partner":
         _refuse_invoiced_months(books, fee)

@@ -154,20 +154,38 @@ def choose_currency(asked: str, known: Collection[str], subject: str = "account"
 def find_repeat(
     books: CarrierBooks, request: PaymentRequest | EntryRequest, has_same_details: Callable[[Entry], bool]
 ) -> Entry | None:
-    """Return the entry that a request has already made, if any."""
+    """Return the entry that a request has already made, if any. Raises ConfigError if that cannot be decided."""
     heading = request.partner, (request.date - EPOCH).days
+    typed = request.reference.strip()
+    lookalike = None
     for entry in books.entries.values():
         is_same = (
             (entry.partner, entry.day) == heading
-            and entry.shown_reference == masked_reference(entry.kind, request.reference.strip())
+            and entry.reference in {typed, masked_reference(entry.kind, typed)}
             and has_same_details(entry)
         )
         is_retry = bool(request.request_id) and entry.request_id == request.request_id
         if is_same and (is_retry or entry.id not in books.reversals):
-            return entry
+            if is_retry or entry.reference == typed:
+                return entry
+            lookalike = entry
         if is_retry:
             raise ConfigError("already used for a different payment or entry", where=Setting("request_id"))
+    if lookalike is not None:
+        raise masked_alike_error(f"entry {lookalike.id}", lookalike.reference)
     return None
+
+
+def masked_alike_error(earlier: str, reference: str) -> ConfigError:
+    """Return the error for a request that may repeat an earlier one, or differ from it in digits that are not stored.
+
+    Either guess could cost money, and a hash of the digits would keep the number in the books.
+    """
+    return ConfigError(
+        f"{earlier} has the same details, and its text is also stored as “{reference}”",
+        where=Setting("reference"),
+        hint="If this is a different one, add something other than a telephone number to its text",
+    )
 
 
 def has_amount(entry: Entry, text: str) -> bool:

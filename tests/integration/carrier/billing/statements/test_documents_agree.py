@@ -102,6 +102,24 @@ def test_a_telephone_number_in_a_reason_is_stored_masked_and_any_other_fails_an_
     assert (verify()["left"], len(verify()["notes"])) == ([], 1)
 
 
+def test_a_note_or_fee_that_differs_only_in_masked_digits_is_neither_dropped_nor_doubled(alpha):
+    alpha.add_partners()
+    alpha.deliver(make_calls(2), "live")
+    similar = f"{NUMBER[:-3]}{9 - int(NUMBER[-3])}{NUMBER[-2:]}"
+    common = {"partner": "beta", "amount": "5", "creditor": "us"}
+    for path, details in (
+        ("/v1/books/entries", {"kind": "credit_note", "date": str(DAY)}),
+        ("/v1/books/monthly-fees", {"first_month": f"{DAY:%Y-%m}"}),
+    ):
+        alpha.request("POST", path, common | details | {"reference": f"Line {NUMBER}"})
+        before = alpha.carrier.books.read_bytes().count(b"Line +")
+        with pytest.raises(RefusedError, match="has the same details"):
+            alpha.request("POST", path, common | details | {"reference": f"Line {similar}"})
+        assert alpha.carrier.books.read_bytes().count(b"Line +") == before
+        alpha.request("POST", path, common | details | {"reference": f"Line {similar}, Leeds"})
+        assert alpha.carrier.books.read_bytes().count(b"Line +") > before
+
+
 def test_each_row_of_the_pdf_multiplies_out(alpha):
     deck = "Prefix,Destination,Rate (EUR),Increment,Connection fee\n44,Fixed,0.6,30/6,0\n447,Mobile,1.2,60/60,0.25\n"
     terms = {"first_day": str(DAY), "cycle": "day"}
