@@ -191,7 +191,7 @@ def _chunks(begin: bytes, read: Read) -> Iterator[bytes]:
 
 def _read_whole(adapter: Adapter, data: bytes, read: Read) -> Iterator[DocumentChunk]:
     """Yield the documents of a text that is a single document or an array."""
-    data += read_up_to(read, WHOLE_BYTES_MAX + 1 - len(data))
+    data = read_up_to(read, WHOLE_BYTES_MAX + 1, data)
     if len(data) > WHOLE_BYTES_MAX:
         expected = f"at most {WHOLE_BYTES_MAX} bytes, or one record per line"
         raise EncodingError("the file is too large to read as a single document", where="file", expected=expected)
@@ -206,15 +206,14 @@ def _read_whole(adapter: Adapter, data: bytes, read: Read) -> Iterator[DocumentC
         yield DocumentChunk(found, [NonCallRow(1, why) for _, why in reasons if why], text)
 
 
-def read_up_to(read: Read, size: int) -> bytes:
-    """Read until there are ``size`` bytes or the end is reached: a pipe may return less at a time."""
-    parts = bytearray()
-    while len(parts) < size:
-        data = read(size - len(parts))
-        if not data:
-            break
-        parts += data
-    return bytes(parts)
+def read_up_to(read: Read, size: int, begin: bytes = b"") -> bytes:
+    """Add to ``begin`` until there are ``size`` bytes or the end is reached: a pipe may return less at a time."""
+    # With short reads and this buffer, whose value is no copy, a long text is in memory only once.
+    parts = io.BytesIO()
+    parts.write(begin)
+    while (missing := size - parts.tell()) > 0 and (data := read(min(missing, BEGIN_BYTES))):
+        parts.write(data)
+    return parts.getvalue()
 
 
 GZIP_MAGIC: Final = b"\x1f\x8b"
