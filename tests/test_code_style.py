@@ -1,6 +1,7 @@
 """Forms of code that the linter accepts, but that are hard to read. See CONTRIBUTING.md, "Style"."""
 
 import ast
+import re
 
 import pytest
 
@@ -90,6 +91,13 @@ def find_faults(source):
 )
 def test_checks_tell_samples_apart(source, is_accepted):
     assert (find_faults(source) == []) == is_accepted
+
+
+def test_audits_erasures_and_copies_take_no_unreadable_path_for_a_missing_one():
+    """``Path.exists`` and its relatives hide every OSError, so these use those of ``durable_files``."""
+    modules = [path for name in ("audit", "upkeep") for path in (ROOT / "ledgerd/carrier" / name).rglob("*.py")]
+    assert modules
+    assert [named(path) for path in modules if re.search(r"\.(exists|is_dir|is_file)\(\)", path.read_text())] == []
 
 
 def test_product_has_no_packed_assignment_long_positional_call_or_bare_shift():

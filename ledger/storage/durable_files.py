@@ -18,6 +18,7 @@ from ledger.storage.file_access import find_denial
 
 FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of the operating system for a disk without space."""
+_NO_SUCH_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 DISK_FULL_HINT: Final = "Nothing was written. Free some disk space and retry"
 
 
@@ -77,7 +78,9 @@ def is_regular_file(path: Path) -> bool:
 def _mode_of(path: Path) -> int | None:
     try:
         return path.stat().st_mode
-    except FileNotFoundError, NotADirectoryError:
+    except OSError as error:
+        if error.errno not in _NO_SUCH_PATH:
+            raise
         return None
 
 
@@ -141,4 +144,6 @@ def store_error_of(error: OSError, where: Path | str) -> StoreError:
         return StoreFull("the disk is full", where=str(where), actual=error.strerror, hint=DISK_FULL_HINT)
     if (denial := find_denial(error)) is not None:
         return StoreError("permission denied", where=str(error.filename), hint=denial.remedy)
+    if error.errno == errno.EACCES:
+        return StoreError("permission denied", where=str(where))
     return StoreError("disk write failed", where=str(where), actual=error.strerror or error)

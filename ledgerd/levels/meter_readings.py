@@ -15,7 +15,7 @@ import msgspec
 
 from ledger.errors import FieldError, StoreError
 from ledger.models.carbon import intensity_mg_per_kwh
-from ledger.storage.durable_files import disk_errors, read_json_file, replace_file
+from ledger.storage.durable_files import disk_errors, is_present, read_json_file, replace_file
 from ledger.texts import Setting
 
 READINGS_FILE: Final = "metered-energy.json"
@@ -94,7 +94,7 @@ def enter_reading(path: Path, entered: MeteredMonth, profile: Site | None, curre
 def replace_keeping_mode(path: Path, contents: bytes) -> None:
     """Replace a file, or create a private one. Raises StoreError."""
     with disk_errors(path):
-        mode = path.stat().st_mode & 0o777 if path.exists() else 0o600
+        mode = path.stat().st_mode & 0o777 if is_present(path) else 0o600
         replace_file(path, contents)
         path.chmod(mode)
 

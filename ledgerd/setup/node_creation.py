@@ -19,7 +19,7 @@ import tomlkit
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, config_errors
-from ledger.storage.durable_files import locked, replace_file
+from ledger.storage.durable_files import is_present, locked, replace_file
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import make_private_directory, new_secret, read_key, read_secret, read_tokens
@@ -101,7 +101,7 @@ class _Plan:
 def operator_token_files(home: Path) -> Files:
     """Return a new token with which commands reach the node in ``home``. Other tokens stay valid."""
     file = home / "tokens.json"
-    present = read_tokens(file) if file.exists() else []
+    present = read_tokens(file) if is_present(file) else []
     name = OPERATOR
     while any(token.name == name for token in present):
         name += "-new"
@@ -116,7 +116,7 @@ def check_new_node(settings: NodeSettings) -> None:
         raise ConfigError("the directory belongs to ledgerd serve", where=str(home), hint=hint)
     config = home / NODE_CONFIG_FILE
     with config_errors("cannot read the directory", str(home), "Run this command as root, or use --home DIR"):
-        is_configured = config.exists() and sha256(config.read_bytes()).hexdigest() not in PACKAGE_CONFIG_HASHES
+        is_configured = is_present(config) and sha256(config.read_bytes()).hexdigest() not in PACKAGE_CONFIG_HASHES
     if is_configured:
         hint = "Edit that file, or move it away and repeat this command, which keeps the keys"
         raise ConfigError("the node is already configured", where=str(config), hint=hint)
@@ -183,7 +183,7 @@ def _plan_other_credentials(plan: _Plan, home: Path, lock: Lock | None) -> None:
         plan.kept.append(tls_key)
     else:
         plan.files |= certificate_files(home / "tls.pem", tls_key, lock)
-    if not (home / NODE_TOKEN_FILE).exists() or not (home / "tokens.json").exists():
+    if not is_present(home / NODE_TOKEN_FILE) or not is_present(home / "tokens.json"):
         plan.files |= operator_token_files(home)
 
 

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from ledger.errors import LedgerError, StoreFull
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_directory, is_present
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.spool_files import lock_spool
 from ledgerd.carrier.installation.contacts import save_contacts
@@ -63,7 +63,7 @@ def convert_directory(carrier: Carrier) -> None:
     """
     with ExitStack() as stack:
         # A service creates its spool before it uses anything else.
-        if carrier.spool.is_dir():
+        if is_directory(carrier.spool):
             with disk_errors(carrier.spool):
                 stack.callback(os.close, lock_spool(carrier.spool))
         found = read_format(carrier.path)
@@ -85,13 +85,13 @@ def _attempt(step: Step) -> bool:
 
 
 def _rename_options(carrier: Carrier) -> None:
-    if carrier.agent_config.exists():
+    if is_present(carrier.agent_config):
         rewrite_keys(carrier.agent_config, RENAMED_AGENT_OPTIONS)
 
 
 def _delete_leftovers(carrier: Carrier) -> None:
     for path in [path for pattern in LEFTOVERS for path in carrier.path.glob(pattern)]:
-        if path.is_dir():
+        if is_directory(path):
             shutil.rmtree(path)
         else:
             path.unlink()

@@ -20,7 +20,7 @@ from secrets import token_hex
 from typing import Any, Final
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError
-from ledger.storage.durable_files import disk_errors, sync_directory
+from ledger.storage.durable_files import disk_errors, is_directory, is_present, is_regular_file, sync_directory
 from ledgerd.audit.archive.archive_file import ArchiveReader, Seekable
 from ledgerd.audit.archive.uploads import PARTIAL_SUFFIX, create_folder, upload
 
@@ -98,7 +98,7 @@ class FolderStorage(ArchiveStorage):
     def exists(self, name: str) -> bool:
         """Return whether the folder has a file with this name."""
         with disk_errors(self._path):
-            return (self._path / name).is_file()
+            return is_regular_file(self._path / name)
 
     def names(self) -> list[str]:
         """Return the names of all complete files in the folder, sorted."""
@@ -301,7 +301,7 @@ def open_storage(target: str) -> ArchiveStorage:
     if "://" in target:
         return RemoteStorage(target)
     path = Path(target)
-    if path.exists() and not path.is_dir():
+    if is_present(path) and not is_directory(path):
         raise ConfigError("not a directory", where=target)
     return FolderStorage(path)
 

@@ -21,7 +21,7 @@ import msgspec
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, config_errors
-from ledger.storage.durable_files import locked, replace_file
+from ledger.storage.durable_files import is_present, locked, replace_file
 from ledgerd.base.runtime.keys import envelope
 from ledgerd.base.runtime.keys.envelope import Lock
 from ledgerd.base.runtime.keys.protected_files import lock_for, plain_contents, unlock
@@ -224,7 +224,7 @@ def edit_tokens(path: Path) -> Iterator[list[Token]]:
     with ExitStack() as stack:
         with config_errors("cannot open the directory", str(path.parent)):
             stack.enter_context(locked(path.parent))
-        before = read_tokens(path, bytes_max=EDITED_BYTES_MAX) if path.exists() else []
+        before = read_tokens(path, bytes_max=EDITED_BYTES_MAX) if is_present(path) else []
         tokens = list(before)
         yield tokens
         if tokens != before:

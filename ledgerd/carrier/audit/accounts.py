@@ -19,6 +19,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from ledger.errors import StoreDamaged
+from ledger.storage.durable_files import is_regular_file
 from ledgerd.carrier.audit.earlier_steps import convert_steps
 from ledgerd.carrier.audit.steps import Closing, Move, Step, TermsVersion
 from ledgerd.carrier.audit.units import date_of
@@ -107,7 +108,7 @@ class Account:
 
     def has(self, name: str) -> bool:
         """Return whether a file exists."""
-        return (self.path / name).is_file()
+        return is_regular_file(self.path / name)
 
     def names(self, prefix: str) -> list[str]:
         """Return the files whose names begin with a prefix, without those that were never completed."""

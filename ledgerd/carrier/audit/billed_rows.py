@@ -23,6 +23,7 @@ import msgspec
 
 from ledger import merkle
 from ledger.errors import ConfigError, StoreDamaged
+from ledger.storage.durable_files import is_present
 from ledgerd.audit.statements.records import root_of_stream
 from ledgerd.carrier.audit.chains import ShowProgress
 from ledgerd.carrier.audit.statement_files import GZIP_ERRORS, StoredStatement
@@ -138,7 +139,7 @@ def _load_batch(work: Workspace, batch: Mapping[int, StoredStatement], folder: P
             columns = dict.fromkeys(names.split(), "VARCHAR")
             texts = ", ".join(f"{name} VARCHAR" for name in columns)
             work.db.execute(f"CREATE TABLE file_{kind} (id INTEGER, key UBIGINT, {texts})")
-            if (folder / kind).exists():
+            if is_present(folder / kind):
                 # The calls of a statement without ``statement.json`` lack the last column.
                 work.db.execute(f"""INSERT INTO file_{kind}
                     SELECT split_part(parse_filename(filename), '.', 1), hash({_RECORD_IDS[kind]}), {", ".join(columns)}

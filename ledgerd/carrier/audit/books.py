@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.errors import LedgerError, StoreDamaged, StoreError
+from ledger.storage.durable_files import is_present
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.findings import Findings
 from ledgerd.carrier.audit.sources import CarrierFiles
@@ -161,11 +162,11 @@ class Books:
         self.entries = list[LogEntry]()
         head, log = (files.root / name for name in (BOOKS_HEAD_FILE, BOOKS_LOG_FILE))
         # What follows the last line feed was never committed.
-        for line in (log.read_bytes() if log.exists() else b"").split(b"\n")[:-1]:
+        for line in (log.read_bytes() if is_present(log) else b"").split(b"\n")[:-1]:
             self._add_line(line)
-        if head.exists() and head.read_text(errors="replace") not in self.hashes:
+        if is_present(head) and head.read_text(errors="replace") not in self.hashes:
             raise StoreDamaged(f"the log ends before the line that {BOOKS_HEAD_FILE} names", where=BOOKS_LOG_FILE)
-        if (files.root / EARLIER_BOOKS_FILE).exists() and not any(self.of_kind("conversion")):
+        if is_present(files.root / EARLIER_BOOKS_FILE) and not any(self.of_kind("conversion")):
             if any(self.of_kind("period", "record")):
                 findings.fail("books", EARLIER_BOOKS_FILE, f"the file does not belong to the present {BOOKS_LOG_FILE}")
             self._add_earlier((files.root / EARLIER_BOOKS_FILE).read_bytes())

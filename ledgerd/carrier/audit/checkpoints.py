@@ -31,6 +31,7 @@ import msgspec
 
 from ledger.crypto import tagged_hash
 from ledger.errors import StoreDamaged
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.books import Books
@@ -228,7 +229,7 @@ def _sum_postings(books: Books, *, after_line: int) -> tuple[int, Counter[str]]:
 
 
 def _report_short_books(files: CarrierFiles, number: int, span: LogRange, lines: int, findings: Findings) -> None:
-    if files.kind == "backup" or (files.root / BOOKS_GAP_FILE).exists():
+    if files.kind == "backup" or is_present(files.root / BOOKS_GAP_FILE):
         findings.withhold_verdict(
             f"{BOOKS_LOG_FILE} ends before checkpoint {number}, as it does if the books change during a backup. Audit "
             "a later backup"

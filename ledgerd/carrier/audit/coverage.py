@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.carrier.audit.chains import ChainSummary
@@ -85,7 +86,7 @@ def _check_days(context: AuditContext, growing: Sequence[ChainSummary]) -> None:
 def _is_growing(files: CarrierFiles, chain: ChainFiles) -> bool:
     """Return whether a chain may have got more blocks: it is not closed, and its account has not moved."""
     has_moved = files.own_chain is not None and chain.single_partner in files.own_chain.account_folders
-    return not (has_moved or chain.closed_file.exists())
+    return not (has_moved or is_present(chain.closed_file))
 
 
 def find_chains_without_vault(files: CarrierFiles, summaries: Sequence[ChainSummary]) -> list[ChainFiles]:

@@ -22,6 +22,7 @@ import msgspec
 from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError
 from ledger.genesis import chain_id_of
+from ledger.storage.durable_files import is_present
 from ledgerd.audit.chain.export import FrameType, export_block, export_finality, make_preamble
 from ledgerd.audit.frames import make_frame
 from ledgerd.audit.unchecked import Unchecked
@@ -104,7 +105,7 @@ def write_export(
     Raises:
         LedgerError, OSError: nothing was exported.
     """
-    if target.exists():
+    if is_present(target):
         raise ConfigError("already exists", where=str(target), hint="Choose a new directory")
     with open_source(source) as files:
         if files.kind == "export" or target.resolve().is_relative_to(files.root.resolve()):
@@ -114,7 +115,7 @@ def write_export(
             for chain in files.chains:
                 _export_chain(files, chain, target / "chains" / chain.name)
             for name in BOOKS_FILES:
-                if (files.root / name).exists():
+                if is_present(files.root / name):
                     shutil.copyfile(files.root / name, target / name)
             with open_manifests(files) as db:
                 if db is not None:
@@ -168,7 +169,7 @@ def _export_chain(files: CarrierFiles, chain: ChainFiles, target: Path) -> None:
     shutil.copyfile(chain.path / "genesis.json", target / "genesis.json")
     if chain.has_blocks:
         _write_blocks(chain, target / EXPORTED_CHAIN)
-    if chain.closed_file.exists():
+    if is_present(chain.closed_file):
         copy.closed_file.parent.mkdir()
         copy.closed_file.touch()
     links = [LinkDays(partner, number, day) for (partner, number), day in References(chain).days.items()]
@@ -180,7 +181,7 @@ def _export_chain(files: CarrierFiles, chain: ChainFiles, target: Path) -> None:
         account = Account(folder, chain.secret, carrier=files.name, partner=partner)
         _export_account(account, target / account.path.relative_to(chain.path))
     is_former = files.own_chain is not None and chain.single_partner in files.own_chain.account_folders
-    if chain.database.exists() and not is_former:
+    if is_present(chain.database) and not is_former:
         _copy_database(chain.database, copy.database)
 
 

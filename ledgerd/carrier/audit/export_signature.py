@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 
 from ledger.crypto import is_valid_signature
+from ledger.storage.durable_files import is_regular_file
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.carrier.audit.books import EARLIER_BOOKS_FILE
 from ledgerd.carrier.audit.findings import Findings
@@ -42,13 +43,13 @@ def hash_files(root: Path) -> dict[str, str]:
 def _list_files(root: Path) -> Iterator[Path]:
     for path in (*(root / name for name in (*BOOKS_FILES, EXPORTED_MANIFESTS)), *root.glob("chains/**/*")):
         # File managers add hidden files. A link to a directory is listed, because its files are not.
-        if (path.is_file() and not path.name.startswith(".")) or path.is_symlink():
+        if (is_regular_file(path) and not path.name.startswith(".")) or path.is_symlink():
             yield path
     yield from root.glob(f"{EXPORTED_MANIFESTS}-*")
 
 
 def _hash_file(path: Path) -> str:
-    if not path.is_file():
+    if not is_regular_file(path):
         return ""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()

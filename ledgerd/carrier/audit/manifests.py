@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from ledger.errors import StoreDamaged
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.findings import Findings
@@ -39,7 +40,7 @@ class _Manifest(Array, frozen=True):
 @contextmanager
 def open_manifests(files: CarrierFiles) -> Iterator[sqlite3.Connection | None]:
     """Yield the database with the table ``manifest``; None if there is none. Raises StoreDamaged."""
-    if not files.manifests.exists():
+    if not is_present(files.manifests):
         yield None
         return
     try:

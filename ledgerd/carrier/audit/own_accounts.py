@@ -10,6 +10,7 @@ from typing import Final
 
 from ledger.errors import StoreDamaged
 from ledger.genesis import chain_id_of
+from ledger.storage.durable_files import is_present
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.audit.accounts import Account
@@ -106,7 +107,7 @@ class OwnChainAudit:
         """Return whether the settlement database has legs. Raises StoreDamaged, duckdb.Error."""
         database = self._chain.database
         work = self._work
-        if not database.exists():
+        if not is_present(database):
             raise StoreDamaged("the file is missing; the service rebuilds it when it starts", where=str(database))
         tables = work.attach(database)
         if "leg" not in tables and ("settled" in tables or tables == {"about"}):

@@ -15,6 +15,7 @@ import msgspec
 
 from ledger.errors import ConfigError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis, genesis_from_json
+from ledger.storage.durable_files import is_present, is_regular_file
 from ledgerd.audit.archive.storage import FolderStorage
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
 from ledgerd.audit.unchecked import Unchecked
@@ -84,12 +85,12 @@ class ChainFiles:
     @property
     def has_vault(self) -> bool:
         """Whether that directory has a vault."""
-        return (self.vault / "vault.sqlite").exists()
+        return is_present(self.vault / "vault.sqlite")
 
     @property
     def has_blocks(self) -> bool:
         """Whether the blocks are there. A backup may omit those that other members have."""
-        return (self.path / (EXPORTED_CHAIN if self.is_export else "data/db")).exists()
+        return is_present(self.path / (EXPORTED_CHAIN if self.is_export else "data/db"))
 
     @property
     def closed_file(self) -> Path:
@@ -195,9 +196,9 @@ def open_source(path: Path) -> Iterator[CarrierFiles]:
     """Yield the files of a directory, snapshot, backup or export. Raises LedgerError, OSError."""
     with scratch_directory(Path(tempfile.gettempdir())) as scratch:
         path = path.absolute()
-        if (path / EXPORT_FILE).is_file():
+        if is_regular_file(path / EXPORT_FILE):
             yield CarrierFiles(read_export_info(path).carrier, "export", path, scratch)
-        elif path.is_file():
+        elif is_regular_file(path):
             root = _unpack_backup(path, scratch / "backup")
             yield CarrierFiles(read_carrier_name(root), "backup", root, scratch)
         else:
@@ -207,7 +208,7 @@ def open_source(path: Path) -> Iterator[CarrierFiles]:
 
 def _find_carrier(directory: Path) -> Path:
     """Return the carrier's directory in a snapshot of a whole volume, else the directory itself. Raises ConfigError."""
-    if (directory / SETTINGS_FILE).exists():
+    if is_present(directory / SETTINGS_FILE):
         return directory
     homes = sorted(file.parent for file in directory.rglob(SETTINGS_FILE) if file.parent.name != STANDBY_COPY)
     if len(homes) > 1:
@@ -246,6 +247,6 @@ def _unpack_backup(path: Path, directory: Path) -> Path:
         targets = [directory / str(number) for number in range(len(reader.about.roots))]
         if targets:
             restore_whole_backup(reader, targets, now_ms=reader.about.made_ms)
-    if root := next((target for target in targets if (target / SETTINGS_FILE).exists()), None):
+    if root := next((target for target in targets if is_present(target / SETTINGS_FILE)), None):
         return root
     raise ConfigError("the backup does not contain a carrier's directory", where=str(path))

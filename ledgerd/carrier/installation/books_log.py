@@ -27,6 +27,7 @@ import msgspec
 from ledger.errors import ConfigError, StoreDamaged
 from ledger.storage.durable_files import (
     disk_errors,
+    is_present,
     read_if_present,
     replace_file,
     sync_directory,
@@ -229,7 +230,7 @@ class BooksLog:
         return derive_key(read_secret(self.path.with_name("secret")), "books")
 
     def _write(self, handle: int, contents: LogContents, body: bytes) -> None:
-        if self.path.with_name("secret").exists():
+        if is_present(self.path.with_name("secret")):
             body = _with_seal(self._read_key(), contents.hashes[-1] if contents.hashes else b"", body)
         line_hash = _next_hash(contents.hashes, body)
         size = len(contents.text)

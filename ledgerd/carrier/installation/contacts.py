@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError
-from ledger.storage.durable_files import read_if_present, store_file
+from ledger.storage.durable_files import is_present, read_if_present, store_file
 from ledger.texts import Setting
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret
@@ -145,7 +145,7 @@ def save_contacts(carrier: Carrier, changed: Mapping[str, Contact]) -> None:
             write_by_name(carrier.contacts, stored)
         return entries
 
-    if changed or carrier.contacts.exists():
+    if changed or is_present(carrier.contacts):
         open_books_log(carrier.path).append(write)
 
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledger.texts import Setting
 from ledgerd.base.runtime.toml_tables import parse_toml, toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
@@ -22,7 +22,7 @@ def set_country(carrier: Carrier, country: str, *, where: str | Setting) -> dict
     """Set the country in ``agent.toml``, and return its table ``[energy]``. Raises ConfigError or StoreError."""
     path = carrier.agent_config
     with disk_errors(path):
-        text = toml_text(path.read_bytes(), str(path)) if path.exists() else ""
+        text = toml_text(path.read_bytes(), str(path)) if is_present(path) else ""
     settings = parse_toml(text, str(path))
     energy = energy_in_country(settings.get("energy", {}), country, where=where)
     check_on_chains(carrier, energy, where=where)

@@ -20,6 +20,7 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import chain_id_of
 from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
+from ledger.storage.durable_files import is_present
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.carrier.billing.accounts.alert_texts import AlertDelivery
@@ -90,7 +91,7 @@ class SettlementOptions(msgspec.Struct, frozen=True):
 
 def read_platform(carrier: Carrier) -> AgentConfig:
     """Return how the platform is connected, from ``agent.toml`` and the environment. Raises ConfigError."""
-    file = carrier.agent_config if carrier.agent_config.exists() else None
+    file = carrier.agent_config if is_present(carrier.agent_config) else None
     if file is not None and (own := read_toml(file).keys() & OWN_AGENT_OPTIONS):
         raise ConfigError(
             "this option is managed by the service and cannot be set",

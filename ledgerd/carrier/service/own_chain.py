@@ -10,7 +10,7 @@ import msgspec
 
 from ledger.genesis import VERSION_SHARED
 from ledger.state.anchors import ANCHORS_SINCE
-from ledger.storage.durable_files import sync_directory
+from ledger.storage.durable_files import is_present, sync_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import make_private_directory, read_secret
@@ -39,7 +39,7 @@ def found_own_chain(carrier: Carrier, name: str, keys: ChainKeys, settlement: Pa
 def ensure_own_chain(carrier: Carrier) -> Chain:
     """Return the carrier's chain, and create it if necessary. Needs the lock of the invitations; raises LedgerError."""
     chain = carrier.own_chain
-    if not chain.path.exists():
+    if not is_present(chain.path):
         with tempfile.TemporaryDirectory(prefix=".", dir=carrier.chains_path) as staging:
             settlement = Path(staging, "settlement")
             make_private_directory(settlement)

@@ -14,6 +14,7 @@ from typing import Final
 
 from consensus.rows import read_final_point, read_unfinal_ids
 from ledger.errors import StoreDamaged, StoreError
+from ledger.storage.durable_files import is_present
 from ledger.storage.leveldb import LevelStore
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, open_read_only
 from ledgerd.carrier.installation.directory import Chain
@@ -35,7 +36,7 @@ def check_no_block_is_lost(chain: Chain) -> None:
     Blocks. Call it while the chain is stopped, because its node would seal other blocks at these heights.
     """
     path = chain.settlement / FILE_NAME
-    if not (is_sole_copy(chain) and path.exists()):
+    if not (is_sole_copy(chain) and is_present(path)):
         return
     try:
         with open_read_only(path) as tables:
@@ -55,7 +56,7 @@ def check_no_block_is_lost(chain: Chain) -> None:
 
 
 def _read_head_height(data: Path) -> int:
-    if not (data / "db").exists():
+    if not is_present(data / "db"):
         return 0
     with closing(LevelStore(data)) as store:
         final = read_final_point(store)

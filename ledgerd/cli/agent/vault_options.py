@@ -13,6 +13,7 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.cli.common.former_keys import translate_keys
@@ -34,7 +35,7 @@ class VaultOptions:
     @contextmanager
     def open(self) -> Iterator[Vault]:
         """Open the vault. Raises ConfigError if there is none, and the errors of ``Vault``."""
-        if not (self.vault / "vault.sqlite").exists():
+        if not is_present(self.vault / "vault.sqlite"):
             hint = "Specify the vault subdirectory of a node's data directory or an agent's spool"
             raise ConfigError("vault not found", where=f"--vault {self.vault}", hint=hint)
         with keep_owner(self.vault):

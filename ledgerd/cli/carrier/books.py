@@ -15,6 +15,7 @@ from urllib.parse import quote, urlencode
 import typer
 
 from ledger.errors import ConfigError
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.cli.carrier.closing_job import run_closing
 from ledgerd.cli.carrier.partner_days import resolve_partner_days
@@ -445,12 +446,12 @@ def anchor(
     from ledgerd.carrier.installation.directory import Carrier
 
     carrier = Carrier.open(home)
-    if not carrier.own_chain.path.exists():
+    if not is_present(carrier.own_chain.path):
         print_line("There is nothing to anchor until you add a partner without ledgerd.")
         return
 
     def read_governance_key() -> PrivateKey:
-        if key is None and not carrier.govern_key.exists():
+        if key is None and not is_present(carrier.govern_key):
             hint = "Pass its file with --governance-key"
             raise ConfigError(
                 "the governance key is not in the carrier's directory", where=str(carrier.govern_key), hint=hint
@@ -472,7 +473,7 @@ def _confirm_loss(carrier: Carrier, partner: str, *, is_confirmed: bool) -> None
         raise ConfigError("the books have no such account", where="--account", actual=partner)
     chain = carrier.own_chain
     # If the whole chain is lost, there is nothing to decrypt.
-    secret = read_secret(chain.member_secret) if chain.path.exists() else bytes(32)
+    secret = read_secret(chain.member_secret) if is_present(chain.path) else bytes(32)
     journal = OwnJournal(chain.settlement / ACCOUNTS_DIRECTORY / partner, secret)
     if not (lost := journal.find_lost_steps()):
         print_line(f"The account with {partner} has lost no steps.")

@@ -16,7 +16,7 @@ from typing import IO, TYPE_CHECKING, Annotated, Final
 import typer
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull, config_errors
-from ledger.storage.durable_files import FULL, disk_errors, sync_directory
+from ledger.storage.durable_files import FULL, disk_errors, is_directory, is_present, is_regular_file, sync_directory
 from ledgerd.audit.unchecked import Unchecked, name_unchecked
 from ledgerd.base.runtime.clock import format_time, now_ms, parse_time_ms
 from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, SHARED_PREFIX, remove_abandoned, scratch_stem
@@ -96,7 +96,7 @@ def backup(
             raise ConfigError("--check cannot be used with FILE, --force or --no-chain")
         _check(Path(directory), include or [], passphrase_file)
         return
-    if not destination and Path(directory).is_dir():
+    if not destination and is_directory(Path(directory)):
         raise ConfigError("the name of the backup file is required", where="FILE")
     chosen = DefaultDirectories([Path(directory)]) if destination else find_default_directories(home)
     directories = [*chosen.included, *(include or ())]
@@ -132,7 +132,7 @@ def _check(source: Path, include: list[Path], passphrase_file: Path | None) -> N
     # Not the passphrase file of a configuration, which is outside the snapshot.
     KEYS.use_file(passphrase_file or KEYS.file)
     with disk_errors(source, names_file=True):
-        if source.is_file():
+        if is_regular_file(source):
             if include:
                 raise ConfigError("--include cannot be used to check a backup file")
             with source.open("rb") as file:
@@ -225,7 +225,7 @@ def _configured_passphrase_file(directories: list[Path]) -> Path | None:
     for config in (directory / name for directory in directories for name in ("node.toml", "agent.toml")):
         # The verification reports a damaged configuration.
         with suppress(LedgerError):
-            name = read_toml(config).get("passphrase_file") if config.is_file() else None
+            name = read_toml(config).get("passphrase_file") if is_regular_file(config) else None
             if isinstance(name, str) and os.access(config.parent / name, os.R_OK):
                 return config.parent / name
     return None
@@ -268,7 +268,7 @@ def _plan_backup(
     standbys = list(filter(is_standby, directories))
     if len(standbys) > 1 or (standbys and not with_chain):
         raise ConfigError("a backup can have only one standby, and --no-chain cannot be used with it")
-    if len(directories) == 1 and (kind := kind_of(first)) and not (first / CLOSED_FILE).exists():
+    if len(directories) == 1 and (kind := kind_of(first)) and not is_present(first / CLOSED_FILE):
         return (
             f"{kind} {first}",
             [first],
@@ -338,9 +338,9 @@ def _write_and_verify(
 
     coverage = Coverage()
     coverage.note_manifests(directories)
-    if path.exists() and not force:
+    if is_present(path) and not force:
         raise ConfigError("already exists", where=str(path), hint="Choose another name, or use --force")
-    if not path.parent.is_dir():
+    if not is_directory(path.parent):
         raise ConfigError("no such directory", where=str(path.parent), hint="Create it first")
     # A killed backup may have left a draft of this name.
     path.with_name(f"{path.name}.part").unlink(missing_ok=True)
@@ -364,9 +364,9 @@ def _write_and_verify(
         problems += (
             f"{absent}: it is missing, but the earlier backup has it. If you removed it, choose another file name"
             for absent in coverage.absent
-            if path.is_file() and has_contents_of(path, absent)
+            if is_regular_file(path) and has_contents_of(path, absent)
         )
-        if _real_problems(problems) and path.exists():
+        if _real_problems(problems) and is_present(path):
             # The earlier backup may be the only intact one.
             path = path.with_name(f"{path.name}.unverified")
         draft.replace(path)
@@ -397,12 +397,12 @@ def restore(
 
     Example: ledgerctl restore /mnt/backup/carrier.backup
     """
-    if source != "-" and Path(source).is_dir():
+    if source != "-" and is_directory(Path(source)):
         made_ms = _snapshot_time_ms(time)
         kind = "snapshot"
         targets = [_restore_snapshot(Path(source), directory, made_ms, in_place=in_place)]
     else:
-        if (time or in_place) and (source == "-" or Path(source).exists()):
+        if (time or in_place) and (source == "-" or is_present(Path(source))):
             raise ConfigError("--time and --in-place apply only to the directory of a snapshot", where=source)
         about, targets = _restore_file(source, directory)
         made_ms = about.made_ms

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from ledger.errors import ConfigError
+from ledger.storage.durable_files import is_directory, is_present
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
@@ -93,16 +94,16 @@ class ChainOptions:
         for option, value in (("--submit-key", key), ("--member-secret", secret), (f"key in {path}", node.key)):
             if value is None:
                 raise ConfigError(f"{option} is required")
-        if folder is None or not folder.is_dir():
+        if folder is None or not is_directory(folder):
             raise ConfigError("--folder must be the ledger-settle directory", actual=folder or "")
         files = [
             AgentFiles(one.spool, one.vault or one.spool / "vault", PartnerReferences(parse_partners(one.partners), ()))
             for one in agents
         ]
-        has_separate_agents = node.agent_spool is None and node.links is None and (folder / "links").exists()
+        has_separate_agents = node.agent_spool is None and node.links is None and is_present(folder / "links")
         if not files and has_separate_agents:
             raise ConfigError("--agent-config is required, because the agents may hold records that are not final yet")
-        if node.agent_spool is not None or node.spool.is_dir():
+        if node.agent_spool is not None or is_directory(node.spool):
             partners = PartnerReferences(parse_partners(node.partners), ())
             files.append(AgentFiles(node.spool, node.data / "vault", partners))
         return ChainFiles(replace(node, submit_key=key, member_secret=secret), folder, files)
@@ -139,7 +140,7 @@ def close(
     from ledgerd.upgrades.settlement_database import convert_database
 
     files = at.find_files(is_closed=False)
-    is_open = not (files.node.data / CLOSED_FILE).exists()
+    is_open = not is_present(files.node.data / CLOSED_FILE)
     if is_open:
         typer.echo(f"Warning: {HALT_WARNING}", err=True)
     if is_open and not yes:
@@ -232,7 +233,7 @@ def carry_over(
 
     files = at.find_files(is_closed=True)
     carrier = Carrier.open(at.home)
-    if not (files.node.data / CLOSED_FILE).exists():
+    if not is_present(files.node.data / CLOSED_FILE):
         raise ConfigError("this chain is not closed", where=str(files.node.data), hint="Run ledgerctl close first")
     token = carrier.read_admin_token()
     set_up_logs("error", "text")

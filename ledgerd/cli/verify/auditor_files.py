@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from ledger.errors import ConfigError, config_errors
-from ledger.storage.durable_files import replace_file
+from ledger.storage.durable_files import is_present, replace_file
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -87,7 +87,7 @@ def read_checkpoint(path: Path | None) -> LightCheckpoint | None:
     from ledgerd.audit.light.client import checkpoint_from_json
     from ledgerd.cli.common.output import read_file
 
-    if path is None or not path.exists():
+    if path is None or not is_present(path):
         return None
     try:
         return checkpoint_from_json(read_file(str(path), bytes_max=CHECKPOINT_BYTES_MAX))
@@ -107,7 +107,7 @@ def write_checkpoint(path: Path | None, checkpoint: LightCheckpoint | None) -> N
         return
     data = checkpoint_to_json(checkpoint)
     with config_errors("cannot be written", str(path)):
-        if not path.exists() or path.read_bytes() != data:
+        if not is_present(path) or path.read_bytes() != data:
             replace_file(path, data, mode=0o666)
 
 

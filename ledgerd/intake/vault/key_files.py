@@ -399,7 +399,7 @@ def _check_length(key_file: Path) -> None:
         expected = int(note.read_bytes())
         actual = key_file.stat().st_size
     # The second test: the month may just have been erased.
-    if actual < expected and note.exists():
+    if actual < expected and is_present(note):
         raise StoreDamaged(
             "the key file is missing or truncated",
             where=str(key_file),

@@ -16,7 +16,7 @@ from typing import IO, Final
 from consensus.rows import signing_wait_rows
 from ledger.codec import decode
 from ledger.errors import ConfigError, StoreDamaged
-from ledger.storage.durable_files import disk_errors, is_directory, is_present, sync_directory
+from ledger.storage.durable_files import disk_errors, is_directory, is_present, is_regular_file, sync_directory
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_handle import write_rows
 from ledger.storage.store import WriteBatch
@@ -133,7 +133,7 @@ def _prepare_directory(directory: Path) -> None:
         )
     for name in names:
         path = directory / name
-        if path.is_dir() and not path.is_symlink():
+        if is_directory(path) and not path.is_symlink():
             shutil.rmtree(path)
         else:
             path.unlink()
@@ -164,8 +164,8 @@ def mark_gaps(directory: Path, backup_ms: int) -> None:
     """Record in each restored spool that receives a platform's CDRs that it lacks those since the backup."""
     for marker in list(directory.rglob("FORMAT")):
         spool = marker.parent
-        is_of_chain = (spool.parent / "chain.toml").exists()
-        if not is_of_chain and marker.is_file() and marker.read_bytes() == FORMAT_LINE.encode():
+        is_of_chain = is_present(spool.parent / "chain.toml")
+        if not is_of_chain and is_regular_file(marker) and marker.read_bytes() == FORMAT_LINE.encode():
             open_gap(spool, backup_ms)
 
 

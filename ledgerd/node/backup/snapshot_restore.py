@@ -10,7 +10,7 @@ import stat
 from pathlib import Path
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledgerd.node.backup.backup import finish_store, restoring
 from ledgerd.node.backup.installation import kind_of
 from ledgerd.node.backup.progress import ByteCounter, ShowProgress
@@ -48,7 +48,7 @@ def restore_snapshot(
                 snapshot.copy_file(name, work, counter, is_durable=True)
             _mark(snapshot, work, snapshot_ms, now_ms)
         for name, status in snapshot.entries.items():
-            if not stat.S_ISLNK(status.st_mode) and (target / name).exists():
+            if not stat.S_ISLNK(status.st_mode) and is_present(target / name):
                 (target / name).chmod(status.st_mode & 0o777 | 0o600)
         _set_owners(snapshot, target)
 

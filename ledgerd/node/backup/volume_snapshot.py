@@ -20,7 +20,7 @@ from typing import Final
 
 from ledger.errors import ConfigError, StoreLocked
 from ledger.storage import data_directory
-from ledger.storage.durable_files import is_directory
+from ledger.storage.durable_files import is_directory, is_present
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.node.backup.files_to_copy import read_spool_path
@@ -137,6 +137,6 @@ def find_original(folder: Path, paths: Iterable[Path]) -> Path | None:
     It is the one below which the folder has most of these absolute paths, which a configuration names.
     """
     votes = Counter(
-        parent for path in paths for parent in reversed(path.parents) if (folder / path.relative_to(parent)).exists()
+        parent for path in paths for parent in reversed(path.parents) if is_present(folder / path.relative_to(parent))
     )
     return max(votes, key=lambda parent: (votes[parent], -len(parent.parts)), default=None)

@@ -21,7 +21,15 @@ import tomlkit
 from ledger.errors import ConfigError, StoreError
 from ledger.genesis import Role
 from ledger.state.state import State
-from ledger.storage.durable_files import FULL, locked, replace_file, store_error_of, sync_directory
+from ledger.storage.durable_files import (
+    FULL,
+    is_directory,
+    is_present,
+    locked,
+    replace_file,
+    store_error_of,
+    sync_directory,
+)
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.file_owner import VOLUME_NAMES
 from ledgerd.base.runtime.keyfile import (
@@ -106,18 +114,18 @@ def _check_empty(home: Path) -> None:
     hint = "Choose a new directory with --home; ledgerctl init is not needed"
     if is_initialised(home):
         raise ConfigError("already initialised", where=str(home), hint=hint)
-    if not (home / STAGING).exists() and any(entry.name not in VOLUME_NAMES for entry in home.iterdir()):
+    if not is_present(home / STAGING) and any(entry.name not in VOLUME_NAMES for entry in home.iterdir()):
         raise ConfigError("the directory is not empty", where=str(home), hint=hint)
 
 
 def _undo(old: OldInstallation, home: Path) -> None:
     """Remove what an unfinished attempt has left in ``home``, and make the old services usable again."""
-    is_unfinished = (home / STAGING).exists()
+    is_unfinished = is_present(home / STAGING)
     reinstate(old, home if is_unfinished else None)
     if is_unfinished:
         for entry in sorted(home.iterdir(), key=lambda entry: entry.name == STAGING):
             if entry.name not in VOLUME_NAMES:
-                shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+                shutil.rmtree(entry) if is_directory(entry) else entry.unlink()
 
 
 def _move_into_place(home: Path) -> None:
@@ -236,7 +244,7 @@ def _check_settings(old: OldInstallation, chain: Chain) -> None:
             KeyStore(chain.settlement, old.keys.secret)
         except ConfigError as error:
             raise ConfigError.from_error(error, where=str(old.settlement)) from None
-    if old.agent.links is not None and old.agent.links.exists() and not chain.links.exists():
+    if old.agent.links is not None and is_present(old.agent.links) and not is_present(chain.links):
         hint = "Specify the directory of ledger-settle run with --folder"
         raise ConfigError("the agent has link keys, but this directory has none", str(old.settlement), hint=hint)
     read_links(chain, old.keys.secret)

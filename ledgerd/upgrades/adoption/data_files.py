@@ -18,7 +18,7 @@ from typing import Final
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.data_directory import check_free_space
-from ledger.storage.durable_files import sync_directory
+from ledger.storage.durable_files import is_directory, is_present, is_regular_file, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import VOLUME_NAMES
 from ledgerd.base.runtime.keyfile import make_private_directory
@@ -52,13 +52,15 @@ def copy_data(old: OldInstallation, chain: Chain) -> None:
         (old.settlement, chain.settlement),
     ]
     roots = {source.resolve() for source, _ in places if source is not None}
-    if old.node.spool.is_dir() and old.node.spool.resolve() not in roots:
+    if is_directory(old.node.spool) and old.node.spool.resolve() not in roots:
         _check_drained(old.node.spool)
         roots.add(old.node.spool.resolve())
-    files = [pair for source, to in places if source and source.is_dir() for pair in _list_files(source, to, roots)]
+    files = [
+        pair for source, to in places if source and is_directory(source) for pair in _list_files(source, to, roots)
+    ]
     check_free_space(chain.path, sum(source.stat().st_size for source, _ in files) + RESERVE_BYTES)
     for source, target in files:
-        if source.is_dir():
+        if is_directory(source):
             make_private_directory(target)
             continue
         shutil.copyfile(source, target)
@@ -80,11 +82,11 @@ def _list_files(source: Path, target: Path, roots: Collection[Path]) -> Iterator
     for entry in sorted(source.iterdir()):
         if entry.resolve() in roots or any(fnmatch(entry.name, pattern) for pattern in _NOT_COPIED):
             continue
-        if entry.is_dir():
+        if is_directory(entry):
             yield from _list_files(entry, target / entry.name, roots)
-        elif entry.is_file():
+        elif is_regular_file(entry):
             yield entry, target / entry.name
-        elif not entry.exists():
+        elif not is_present(entry):
             hint = "Mount the disk that the link points to, or delete the link"
             raise ConfigError("broken symbolic link", where=str(entry), hint=hint)
 
@@ -131,13 +133,13 @@ def _merge_node_vault(old: OldInstallation, copy: Path, vault: Vault) -> None:
                 merge_vaults(vault, source)
             except ConfigError as error:
                 raise ConfigError.from_error(error, where=str(original)) from None
-    if copy.exists():
+    if is_present(copy):
         shutil.rmtree(copy)
 
 
 def _has_records(vault: Path) -> bool:
     """Return whether a vault has records, without its secret. A damaged one may have some."""
-    if not (file := vault / "vault.sqlite").exists():
+    if not is_present(file := vault / "vault.sqlite"):
         return False
     try:
         with closing(sqlite3.connect(file)) as db:

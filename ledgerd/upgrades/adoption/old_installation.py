@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from ledger.errors import ConfigError
 from ledger.genesis import Genesis, chain_id_of
+from ledger.storage.durable_files import is_directory, is_present
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_small_file
 from ledgerd.carrier.installation.directory import ChainKeys
 from ledgerd.intake.config.options import (
@@ -92,7 +93,7 @@ def read_installation(
     genesis = read_genesis(node)
     agent = _read_agent(node, agent_file, environment)
     # A node that has not run since release 1.8 has no spool by default.
-    has_spool = agent_file is not None or node.agent_spool is not None or agent.spool.is_dir()
+    has_spool = agent_file is not None or node.agent_spool is not None or is_directory(agent.spool)
     spool = agent.spool if has_spool else None
     vault = (agent.vault or agent.spool / "vault") if agent_file is not None else None
     if agent.genesis is not None and chain_id_of(read_genesis(NodeConfig(genesis=agent.genesis))) != chain_id_of(
@@ -111,11 +112,11 @@ def read_installation(
         hint = f'Add agent_spool = "{embedded}" and its other command-line options to this file'
         raise ConfigError("the node last ran with another spool", where=str(node_file), hint=hint)
     for what, path, name in (("node", node.data, "db"), ("agent", spool, "FORMAT"), ("vault", vault, "vault.sqlite")):
-        if path is not None and not (path / name).exists():
+        if path is not None and not is_present(path / name):
             raise ConfigError(f"no {what} data found", where=str(path.absolute()), hint=_RELATIVE_PATHS)
-    if folder is not None and not folder.is_dir():
+    if folder is not None and not is_directory(folder):
         raise ConfigError("no such directory", where=str(folder.absolute()), hint=_RELATIVE_PATHS)
-    if (node.data / ADOPTED_FILE).exists() and node.key is not None and not node.key.exists():
+    if is_present(node.data / ADOPTED_FILE) and node.key is not None and not is_present(node.key):
         raise ConfigError("already moved", where=str(node.data), hint=f"See {node.data / ADOPTED_FILE}")
     return OldInstallation(
         node=node,

@@ -19,7 +19,7 @@ import msgspec
 
 from ledger.errors import ConfigError, StoreLocked
 from ledger.storage.data_directory import lock
-from ledger.storage.durable_files import replace_file
+from ledger.storage.durable_files import is_present, replace_file
 from ledgerd.node.backup.files_to_copy import ADOPTED_FILE
 from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.upgrades.adoption.old_installation import OldInstallation
@@ -66,7 +66,7 @@ def retire(old: OldInstallation, home: Path) -> None:
 def reinstate(old: OldInstallation, unfinished_home: Path | None) -> None:
     """Undo ``retire`` for a directory that was never completed. Raises ConfigError if it was another, or OSError."""
     for directory in filter(None, (old.node.data, old.spool)):
-        if (file := directory / ADOPTED_FILE).exists():
+        if is_present(file := directory / ADOPTED_FILE):
             marker = msgspec.json.decode(file.read_bytes(), type=_Marker)
             if marker.home != str(unfinished_home):
                 hint = "Run ledgerd serve with that directory. A second copy would sign with the same key"

@@ -18,7 +18,7 @@ import msgspec
 
 from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError, StoreError
-from ledger.storage.durable_files import locked, store_error_of, sync_directory
+from ledger.storage.durable_files import is_present, is_regular_file, locked, store_error_of, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import make_private_directory, read_key, read_secret
 from ledgerd.carrier.billing.corrections.reassignment import read_own_records
@@ -96,7 +96,7 @@ def _copy_journal(former: OwnJournal, journal: OwnJournal) -> None:
     """Encrypt an account's files with the secret of the carrier's chain, and copy its rates."""
     for file in sorted(former.path.iterdir()):
         # Names with a dot are those of the rates, and of files that were never completed.
-        if file.is_file() and "." not in file.name and file.name != PARTNER_FILE:
+        if is_regular_file(file) and "." not in file.name and file.name != PARTNER_FILE:
             with former.open_file(file.name) as contents, journal.writing_file(file.name) as write:
                 while piece := contents.read(PIECE_BYTES):
                     write(piece)
@@ -151,7 +151,7 @@ def _copy_link_keys(former: LinkKeys, own: Chain, partner: str) -> None:
 
 
 def _mark_moved(chain: Chain) -> None:
-    if not (marker := chain.settlement / JOURNAL_DIRECTORY / MOVED_FILE).exists():
+    if not is_present(marker := chain.settlement / JOURNAL_DIRECTORY / MOVED_FILE):
         replace_private_file(marker, b"")
 
 
@@ -162,7 +162,7 @@ def finish_move(chain: Chain) -> None:
     former_secret = read_secret(chain.member_secret)
     secret = read_secret(own.member_secret)
     StoredChecks(own.settlement).take_from(StoredChecks(chain.settlement), former_secret=former_secret, secret=secret)
-    if letters_file(chain.spool).exists():
+    if is_present(letters_file(chain.spool)):
         _move_dead_letters(chain.spool, own.spool, read_own_partner(chain.settlement))
 
 

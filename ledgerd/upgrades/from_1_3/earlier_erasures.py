@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from ledger.errors import StoreError
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccount, OwnAccounts
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, open_read_only
@@ -28,7 +29,7 @@ def store_erased_digits(chain: Chain, vault: Vault) -> None:
     """
     path = chain.settlement / FILE_NAME
     accounts = OwnAccounts(chain.settlement, read_secret(chain.member_secret), chain.carrier.name)
-    if not path.exists():
+    if not is_present(path):
         return
     if not (earlier := list(filter(_is_of_earlier_release, accounts.read().values()))):
         return

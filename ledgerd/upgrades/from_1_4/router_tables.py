@@ -6,6 +6,7 @@ import sqlite3
 from contextlib import closing
 from typing import Final, NamedTuple
 
+from ledger.storage.durable_files import is_regular_file
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.directory import Carrier
@@ -59,7 +60,7 @@ def convert_tables(db: sqlite3.Connection) -> None:
 def convert_stopped_router(carrier: Carrier) -> None:
     """Do so for a service that is not running. A lost vault is not created anew. Raises LedgerError."""
     directory = carrier.spool / "vault"
-    if (directory / "vault.sqlite").is_file() and (directory / "vault.sqlite").stat().st_size:
+    if is_regular_file(directory / "vault.sqlite") and (directory / "vault.sqlite").stat().st_size:
         vault = Vault(directory, read_secret(carrier.secret), get_log("service").warning)
         with closing(vault), vault.transaction() as db:
             convert_tables(db)

@@ -20,7 +20,15 @@ from typing import Any, Final
 
 from ledger.errors import ConfigError
 from ledger.storage import data_directory
-from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
+from ledger.storage.durable_files import (
+    disk_errors,
+    is_directory,
+    is_present,
+    is_regular_file,
+    locked,
+    replace_file,
+    sync_directory,
+)
 from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.base.runtime.keys import envelope
 from ledgerd.base.runtime.keys.envelope import Lock
@@ -98,7 +106,7 @@ class KeyInventory:
 
 def read_key_file(path: Path, *, is_secret: bool = False) -> KeyFile | None:
     """Return a file if it has a private key or a secret. Raises OSError."""
-    if not path.is_file() or (not is_secret and path.stat().st_size > KEY_FILE_BYTES_MAX):
+    if not is_regular_file(path) or (not is_secret and path.stat().st_size > KEY_FILE_BYTES_MAX):
         return None
     data = path.read_bytes()
     is_secret = is_secret or envelope.is_encrypted_secret(data)
@@ -157,7 +165,7 @@ def find_keys(directory: Path) -> KeyInventory:
             file = read_key_file(path, is_secret=is_secret or real in named_secrets)
             if file is None:
                 continue
-            if path.suffix == ".new" and (is_invitation or path.with_suffix("").exists()):
+            if path.suffix == ".new" and (is_invitation or is_present(path.with_suffix(""))):
                 inventory.drafts.append(path)
             elif not is_inside:
                 inventory.outside.append(file)
@@ -172,7 +180,7 @@ def without_other_writers(directory: Path, *, must_be_stopped: bool) -> Iterator
     with disk_errors(directory, names_file=True), ExitStack() as stack:
         # In the order in which commands take them.
         for folder in (directory / _INVITATIONS, directory / "chains", directory):
-            if folder.is_dir():
+            if is_directory(folder):
                 stack.enter_context(locked(folder))
         for file in [*directory.glob("LOCK"), *directory.glob("*/LOCK")] if must_be_stopped else ():
             hint = "Stop the program before you change its passphrase"

@@ -13,6 +13,7 @@ from ledger import merkle
 from ledger.cdr import record_keys_of_calls
 from ledger.commitment import PRIVATE_FIELDS
 from ledger.errors import LedgerError, StoreDamaged
+from ledger.storage.durable_files import is_regular_file
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.chains import ChainRecord
 from ledgerd.carrier.audit.findings import Findings
@@ -38,7 +39,7 @@ class VaultReader:
         self._references = references
         copy.mkdir()
         for file in chain.vault.iterdir():
-            if file.is_file():
+            if is_regular_file(file):
                 shutil.copyfile(file, copy / file.name)
         self._vault = Vault(copy, chain.secret)
 

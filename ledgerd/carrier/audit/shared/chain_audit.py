@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, nullcontext
 from typing import Final
 
+from ledger.storage.durable_files import is_present
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.audit.chains import LINKED_VERSIONS, FinalTransaction
@@ -98,9 +99,9 @@ class SharedChainAudit:
         work.load("record", RecordRow, self._rows)
         if summary is None:
             return
-        if files.database.exists():
+        if is_present(files.database):
             work.attach(files.database)
-        if not files.database.exists() or work.value("SELECT min(format) FROM book.about") < FIRST_READABLE_FORMAT:
+        if not is_present(files.database) or work.value("SELECT min(format) FROM book.about") < FIRST_READABLE_FORMAT:
             if self.mail.accepted:
                 self._findings.skip(f"The calls on chain {files.name}: its database is missing or has an early format")
             context.report.records.append(sum_records(work, files.name, context.period, "SELECT 0 WHERE false"))

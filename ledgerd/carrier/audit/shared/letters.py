@@ -24,6 +24,7 @@ from ledger.errors import StoreDamaged
 from ledger.genesis import chain_id_of
 from ledger.state.agreements import Agreement, EncryptedMessage, Offer
 from ledger.state.statements import StatementDigest
+from ledger.storage.durable_files import is_present
 from ledger.transaction import Kind
 from ledgerd.carrier.audit.chains import FinalTransaction
 from ledgerd.carrier.audit.sources import ChainFiles
@@ -232,7 +233,7 @@ class Mail:
 
 def _read_mailbox_keys(chain: ChainFiles) -> dict[bytes, PrivateKey]:
     path = chain.settlement / "keys"
-    if chain.secret is None or not path.exists():
+    if chain.secret is None or not is_present(path):
         return {}
     data = path.read_bytes()
     cipher = AESGCM(derive_key(chain.secret, "settlement"))

@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from ledger.errors import LedgerError, StoreError
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.journal.own_journal import Move
@@ -41,7 +42,7 @@ class _Query(msgspec.Struct):
 def open_vault(chain: Chain, wait_s: float = STOPPING_S) -> AbstractContextManager[Vault]:
     """Open the vault of a former chain. Raises LedgerError."""
     folder = chain.data / "vault"
-    if not (folder / "vault.sqlite").exists():
+    if not is_present(folder / "vault.sqlite"):
         raise StoreError("the vault of a former chain is missing", where=str(folder))
     return shared_vault(folder, read_secret(chain.member_secret), wait_s=wait_s)
 

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ledger.storage.durable_files import read_if_present
+from ledger.storage.durable_files import is_present, read_if_present
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.facts import BilledPeriod
@@ -38,7 +38,7 @@ def read_unconverted(home: Path, contents: LogContents) -> bytes | None:
     data = read_if_present(home / JSON_FILE)
     converted = [entry.decode(str) for entry in contents.entries if entry.kind == "conversion"]
     # If this marker exists, so must the file.
-    if data is None and (converted or not (home / "books.payments").exists()):
+    if data is None and (converted or not is_present(home / "books.payments")):
         return None
     if data == CONVERTED:
         if not converted:

@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledger.storage.durable_files import disk_errors, replace_file, sync_directory
+from ledger.storage.durable_files import disk_errors, is_present, replace_file, sync_directory
 from ledgerd.carrier.billing.corrections.corrections import ChangedRecord
 from ledgerd.carrier.billing.statements.account_log import AccountLog
 from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
@@ -85,7 +85,7 @@ class OpenReroutings:
 
     def read_interrupted(self) -> list[OpenRerouting]:
         """Return the open decisions; none while a command is carrying one out."""
-        if self._path.exists():
+        if is_present(self._path):
             with suppress(BlockingIOError), self._locked(fcntl.LOCK_EX | fcntl.LOCK_NB):
                 return self.read()
         return []

@@ -45,7 +45,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.state.statements import StatementDigest
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.books.bills import Bill
 from ledgerd.carrier.billing.journal import earlier_journals
@@ -197,7 +197,7 @@ class OwnJournal:
                 yield
                 return
             with lock_directory(self.path):
-                if (self.path / MOVED_FILE).exists():
+                if is_present(self.path / MOVED_FILE):
                     raise StoreError("the account has just moved to the carrier's chain", hint="Retry in a few seconds")
                 self._is_locked = True
                 try:
@@ -341,7 +341,7 @@ class OwnJournal:
     def find_lost_steps(self) -> list[LogEntry]:
         """Return the steps in the log from the first that the account lacks. Raises StoreError if a file is damaged."""
         logged = self._logged_steps()
-        _, hashes = self._read_files([], []) if self.path.parent.exists() else ([], [])
+        _, hashes = self._read_files([], []) if is_present(self.path.parent) else ([], [])
         return logged[count_matching(logged, hashes) :]
 
     def _logged_steps(self) -> list[LogEntry]:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from ledger.storage.durable_files import is_present
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, DatabaseReader, open_read_only, open_to_erase
 from ledgerd.carrier.billing.legs.call_quality import merge_quality_sql
 from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
@@ -39,7 +40,7 @@ def erase_trunks(folder: Path, finder: MentionFinder, is_dry_run: bool, *, delet
     delete_copies: deletes what was derived from the database. It is called first, if there is anything to erase.
     """
     path = folder / FILE_NAME
-    if not path.exists():
+    if not is_present(path):
         return 0
     with open_read_only(path) as tables:
         found = find_trunks(tables, finder)

@@ -19,7 +19,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledgerd.audit.statements import files
 from ledgerd.audit.statements.record_tree import StatedRecord, record_id
 from ledgerd.carrier.billing.formats.balance import statement_payments
@@ -125,7 +125,7 @@ def closed_digests(journal: OwnJournal) -> list[str]:
 def read_closed_statement(journal: OwnJournal, digest: str) -> bytes | None:
     """Return a statement's ``statement.json``; None if it has none. Raises StoreError."""
     # The loss of one file must not pass for a statement that never had it.
-    is_stored = any((journal.path / f"{kind}-{digest}").exists() for kind in ("statement", "rates"))
+    is_stored = any(is_present(journal.path / f"{kind}-{digest}") for kind in ("statement", "rates"))
     return journal.read_file(f"statement-{digest}") if is_stored else None
 
 
@@ -177,7 +177,7 @@ def read_closed_rates(journal: OwnJournal, digest: str) -> dict[str, files.Row]:
 def read_closed_totals(journal: OwnJournal, digest: str, period: str) -> StatementTotals:
     """Return the totals of the statement for a period. Raises StoreError."""
     name = f"{TOTALS}-{digest}"
-    if (journal.path / name).exists():
+    if is_present(journal.path / name):
         return msgspec.json.decode(gzip.decompress(journal.read_file(name)), type=StatementTotals)
     # The closing stored none.
     rates = read_closed_rates(journal, digest)

@@ -18,6 +18,7 @@ from ledger.codec import decode
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import Genesis, chain_id_of
+from ledger.storage.durable_files import is_present
 from ledgerd.audit.statements.files import Endorsement, endorsed_digest
 from ledgerd.audit.statements.signature import founding_keys
 from ledgerd.base.runtime.keyfile import read_key
@@ -34,7 +35,7 @@ _KEY_PREFIX: Final = "key-"
 
 def read_first_genesis(journal: OwnJournal) -> Genesis | None:
     """Return the genesis of the chain on which an account began; None if it is still there. Raises StoreError."""
-    has_moved = (journal.path / FIRST_GENESIS_FILE).exists()
+    has_moved = is_present(journal.path / FIRST_GENESIS_FILE)
     return decode(journal.read_file(FIRST_GENESIS_FILE), Genesis) if has_moved else None
 
 
@@ -65,7 +66,7 @@ def read_endorsements(journal: OwnJournal, genesis: Genesis, issuer: str, key: b
     if key in founding_keys(genesis, issuer):
         return []
     name = _KEY_PREFIX + key.hex()
-    is_endorsed = (journal.path / name).exists()
+    is_endorsed = is_present(journal.path / name)
     return msgspec.json.decode(journal.read_file(name), type=list[Endorsement]) if is_endorsed else None
 
 

@@ -18,6 +18,7 @@ import msgspec
 
 from ledger.cdr import Leg, call_commitments, record_keys_of_calls
 from ledger.errors import StoreLocked
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.mediation.duplicates.erased_sides import ErasedSides
@@ -51,7 +52,7 @@ class ChainVault(NamedTuple):
     @property
     def exists(self) -> bool:
         """Whether the chain has ever run."""
-        return (self.directory / "vault.sqlite").exists()
+        return is_present(self.directory / "vault.sqlite")
 
 
 class RecordedSide(NamedTuple):

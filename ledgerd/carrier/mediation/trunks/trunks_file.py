@@ -14,7 +14,7 @@ from typing import Any, Final, cast, get_args
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import disk_errors, locked, replace_file
+from ledger.storage.durable_files import disk_errors, is_present, locked, replace_file
 from ledger.texts import Command, Setting, Text
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
@@ -81,7 +81,7 @@ def direction_warnings(partner: str, trunks: Iterable[Trunk]) -> list[str]:
 
 
 def _read_document(carrier: Carrier) -> dict[str, Any]:
-    document = dict(read_toml(carrier.trunks)) if carrier.trunks.exists() else {}
+    document = dict(read_toml(carrier.trunks)) if is_present(carrier.trunks) else {}
     if unknown := document.keys() - {PARTNERS, TRUNKS, ONE_SIDED_CALLS}:
         where = f"{carrier.trunks}: {min(unknown)}"
         raise ConfigError("unknown option", where=where, expected="[trunks.NAME] or [partners.NAME]")
@@ -105,7 +105,7 @@ def _write_changes(carrier: Carrier, before: dict[str, Any], changes: dict[str, 
     document = {name: content for name, content in (before | changes).items() if content}
     note_trunks(carrier, before, is_command=False)
     with disk_errors(carrier.trunks):
-        text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
+        text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if is_present(carrier.trunks) else ""
         replace_file(carrier.trunks, update_toml(text, document).encode())
     note_trunks(carrier, document, is_command=True)
     for section in (PARTNERS, TRUNKS):

@@ -15,7 +15,7 @@ from tempfile import gettempdir
 from typing import Final
 
 from ledger.errors import ConfigError, StoreError
-from ledger.storage.durable_files import disk_errors, is_present
+from ledger.storage.durable_files import disk_errors, is_directory, is_present, is_regular_file
 from ledgerd.audit.unchecked import Unchecked
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
@@ -53,10 +53,10 @@ class BackupSearch:
         with disk_errors(path, names_file=True):
             if not is_present(path):
                 raise ConfigError("no such file or directory", where=f"--backup {path}")
-            is_unpacked = path.is_dir() and any(next(path.rglob(pattern), None) for pattern in _SEARCHED)
+            is_unpacked = is_directory(path) and any(next(path.rglob(pattern), None) for pattern in _SEARCHED)
             if is_unpacked:
                 self._search_directory(path, str(path))
-            files = self._list_files(path) if path.is_dir() else [path]
+            files = self._list_files(path) if is_directory(path) else [path]
             outcomes = [self._search_file(file) for file in files]
         if not (is_unpacked or any(outcomes)):
             what = f"{path}, which has no backup of this vault; check the path, or omit this --backup"
@@ -71,7 +71,7 @@ class BackupSearch:
         files = []
         for folder, folders, names in os.walk(top, onerror=lambda error: note(error.filename, "it cannot be read")):
             for path in (Path(folder, name) for name in (*folders, *names)):
-                if path.is_file():
+                if is_regular_file(path):
                     files.append(path)
                 elif path.is_symlink() and not Path(os.path.realpath(path)).is_relative_to(top.resolve()):
                     note(path, "it is a link to another place; specify its target with --backup")

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from ledger.errors import StoreDamaged, StoreError
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.carrier.mediation.routed_calls.held_calls import held_documents_in
@@ -37,7 +37,7 @@ def documents_in_backup(folder: Path, vault: Vault) -> Iterator[StoredDocument]:
     vault: decrypts parts of incomplete calls and mirrored calls, for which only the member secret is needed.
     """
     for path in sorted(folder.rglob("*.seg")):
-        if (path.parent / "cursor").exists():
+        if is_present(path.parent / "cursor"):
             yield from _documents_in_segment(path)
     for directory in sorted(folder.rglob("dead")):
         yield from documents_in_dead_letters(directory)
@@ -71,7 +71,7 @@ def documents_in_spool(spool: Path) -> Iterator[StoredDocument]:
         try:
             yield from _documents_in_segment(path)
         except StoreError:
-            if path.exists():
+            if is_present(path):
                 raise
 
 

@@ -14,7 +14,7 @@ from typing import Annotated, Final, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError, LedgerError, StoreError
-from ledger.storage.durable_files import disk_errors, is_present, read_if_present, replace_file
+from ledger.storage.durable_files import disk_errors, is_directory, is_present, read_if_present, replace_file
 from ledger.texts import Setting
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.count_format import format_count
@@ -271,7 +271,7 @@ class CarrierErasure:
         erasure = cls.without_billing(carrier.path, platform, request)
         finder = erasure.finder
         for file in (carrier.trunks, carrier.agent_config):
-            if file.exists() and finder.find(file.read_bytes()):
+            if is_present(file) and finder.find(file.read_bytes()):
                 erasure.report.notes.append(f"The settings in {file.name} contain the subject, and were not changed")
         _search_books(carrier, finder, erasure.report)
         erasure.own_chains = [carrier.own_chain.name, *(chain.path.name for chain in carrier.former_chains())]
@@ -316,7 +316,7 @@ class CarrierErasure:
 
     def visit_settlement(self, place: Place, erase_trunks: EraseTrunks) -> None:
         """Erase from a chain's settlement database, which nothing has open, after its vault."""
-        if place.has_run and not place.settlement.is_dir():
+        if place.has_run and not is_directory(place.settlement):
             self.report.uncertain.append(f"{place.name}, settlement: not checked because {place.settlement} is missing")
             return
         try:

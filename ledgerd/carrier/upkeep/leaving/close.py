@@ -14,7 +14,7 @@ import msgspec
 
 from ledger.codec import encode
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import replace_file, store_error_of, sync_directory
+from ledger.storage.durable_files import is_present, is_regular_file, replace_file, store_error_of, sync_directory
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import keep_owner
@@ -48,13 +48,13 @@ def close_chain(files: ChainFiles, path: Path, convert: ConvertDatabase) -> Clos
     The mark comes first, so that nothing is signed after what the archive has. If no archive results, a chain that was
     open before is open again.
     """
-    if path.exists():
+    if is_present(path):
         raise ConfigError("the file already exists", where=str(path), hint="Choose another name")
-    if not (files.node.data / "FORMAT").is_file():
+    if not is_regular_file(files.node.data / "FORMAT"):
         raise ConfigError("no node has run in this directory", where=str(files.node.data))
     mark = files.node.data / CLOSED_FILE
     draft = path.with_name(f"{path.name}.part")
-    was_closed = mark.exists()
+    was_closed = is_present(mark)
     try:
         draft.unlink(missing_ok=True)
         draft.touch(mode=0o600)
@@ -76,7 +76,7 @@ def close_chain(files: ChainFiles, path: Path, convert: ConvertDatabase) -> Clos
         raise store_error_of(error, error.filename or path) from error
     finally:
         draft.unlink(missing_ok=True)
-        if not was_closed and not path.exists():
+        if not was_closed and not is_present(path):
             mark.unlink(missing_ok=True)
     return ClosingResult(report, first_open_days, list(chain.left_behind), for_members)
 

@@ -22,6 +22,7 @@ from ledger.codec import decode
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, StoreLocked
 from ledger.genesis import Genesis
+from ledger.storage.durable_files import is_directory, is_present
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, space_range
 from ledger.transaction import Transaction, tx_id_of
@@ -191,7 +192,7 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
 def _open_vaults(stack: ExitStack, files: ChainFiles, secret: bytes) -> tuple[list[Vault], list[str]]:
     """Open the vaults of the agents and the node; also return a sentence on each kind of CDR that has no record."""
     paths = dict.fromkeys([*(agent.vault for agent in files.agents), files.node.data / "vault"])
-    vaults = {path: stack.enter_context(closing(Vault(path, secret))) for path in paths if path.is_dir()}
+    vaults = {path: stack.enter_context(closing(Vault(path, secret))) for path in paths if is_directory(path)}
     left_behind = []
     for agent in files.agents:
         if agent.vault not in vaults:
@@ -226,11 +227,11 @@ def _members_of(node: Node, submit_key: PrivateKey) -> tuple[str, list[str]]:
 
 def _copy_settlement(source: Path, target: Path) -> None:
     for name in ("keys", "links"):
-        if (source / name).exists():
+        if is_present(source / name):
             shutil.copy(source / name, target)
-    if (source / "letters").is_dir():
+    if is_directory(source / "letters"):
         shutil.copytree(source / "letters", target / "letters")
-    if (source / FILE_NAME).exists():
+    if is_present(source / FILE_NAME):
         with temporary_copy(source) as copy:
             shutil.move(copy, target / FILE_NAME)
 

@@ -21,7 +21,7 @@ from typing import Annotated, Final
 import msgspec
 
 from ledger.errors import PeerError
-from ledger.storage.durable_files import sync_directory, write_all
+from ledger.storage.durable_files import is_directory, sync_directory, write_all
 from ledgerd.audit.frames import Readable
 
 BLOCK_BYTES: Final = 64 * 1024
@@ -220,7 +220,7 @@ def apply_changes(changes: Iterable[Change], directory: Path) -> Commit:
 
 
 def _remove(path: Path) -> None:
-    if path.is_dir():
+    if is_directory(path):
         shutil.rmtree(path)
     with suppress(FileNotFoundError, NotADirectoryError):
         path.unlink()
@@ -231,7 +231,7 @@ def take_inventory(directory: Path) -> Inventory:
     inventory = {}
     for path in directory.rglob("*"):
         name = str(path.relative_to(directory))
-        if path.is_dir():
+        if is_directory(path):
             inventory[f"{name}/"] = b""
             continue
         with path.open("rb") as file:

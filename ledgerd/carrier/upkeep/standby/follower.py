@@ -23,7 +23,7 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, LedgerError
-from ledger.storage.durable_files import FULL, disk_errors, locked, replace_file, sync_directory
+from ledger.storage.durable_files import FULL, disk_errors, is_present, locked, replace_file, sync_directory
 from ledgerd.base.runtime.copies.scratch_files import remove_abandoned
 from ledgerd.base.runtime.file_owner import VOLUME_NAMES, check_owner, keep_owner
 from ledgerd.base.runtime.logs import get_log
@@ -134,7 +134,7 @@ def _next_part_bytes(part_bytes: int, duration_s: float) -> int:
 def _apply_stored_changes(home: Path, link: PrimaryLink) -> PrimaryLink:
     path = home / CHANGES_FILE
     path.with_suffix(".new").unlink(missing_ok=True)
-    if not path.exists():
+    if not is_present(path):
         return link
     check_owner(home)
     with closing(Received(home)) as received:

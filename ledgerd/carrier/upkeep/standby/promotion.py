@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.errors import PeerError
-from ledger.storage.durable_files import sync_directory
+from ledger.storage.durable_files import is_present, sync_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import check_owner, give_to_owner
 from ledgerd.carrier.upkeep.standby.connection import (
@@ -65,7 +65,7 @@ def promote(home: Path, *, is_primary_off: bool) -> int:
                 finish_store(store.parent)
             mark_as_restored(copy, link.copied_ms, now_ms())
             write_link(home, replace(link, promotion="moving"))
-        if copy.exists():
+        if is_present(copy):
             for entry in sorted(copy.iterdir(), key=lambda entry: entry.name == SETTINGS_FILE):
                 entry.rename(home / entry.name)
             copy.rmdir()

@@ -20,6 +20,7 @@ from functools import partial
 from tempfile import TemporaryFile
 from typing import IO, Final, NamedTuple
 
+from ledger.storage.durable_files import is_directory
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.upkeep.standby import large_databases
@@ -155,7 +156,7 @@ class _Snapshot:
         return {name: version for name, version in listing.items() if not _lagging_folder(name)}
 
     def _list_lagging(self, folder: str) -> Listing:
-        if not (self._home / folder).is_dir():
+        if not is_directory(self._home / folder):
             return {}
         return list_folders(self._home, [folder], prefix="" if folder == _POSITIONS else SETTLEMENT_DATABASE)
 

@@ -31,7 +31,7 @@ from types import MappingProxyType
 from typing import Final
 
 from ledger.errors import EncodingError, StoreDamaged, StoreFull
-from ledger.storage.durable_files import disk_errors, store_error_of, sync_directory, write_all
+from ledger.storage.durable_files import disk_errors, is_present, store_error_of, sync_directory, write_all
 from ledgerd.base.runtime.spool_files import SpoolPosition, check_or_write_format, lock_spool, read_cursor, write_cursor
 from ledgerd.intake.agent.spool.frames import (
     FRAME_BYTES_MAX,
@@ -457,7 +457,7 @@ class Spool:
 
 def has_spool(directory: Path) -> bool:
     """Return whether an agent's directory has a spool. That of the carrier's chain has only dead letters."""
-    return (directory / "cursor").exists() or any(directory.glob("*.seg"))
+    return is_present(directory / "cursor") or any(directory.glob("*.seg"))
 
 
 def _read(path: Path, offset: int, size: int) -> bytes:

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import fsspec
 import pytest
@@ -137,7 +138,7 @@ def test_nodes_sharing_a_folder_use_separate_draft_files(tmp_path: Path) -> None
     assert not second.exists()
 
 
-def test_directory_on_a_failing_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_directory_on_a_failing_disk_is_reported(tmp_path: Path) -> None:
     """Whoever archives tries again then; another kind of error would end that for good."""
 
     def fail(*_: object) -> None:
@@ -147,8 +148,7 @@ def test_directory_on_a_failing_disk_is_reported(tmp_path: Path, monkeypatch: py
     put(place, "a.archive", b"12345", tmp_path)
     with pytest.raises(StoreError, match="disk write failed"), place.open_file("a.archive"):
         fail()
-    monkeypatch.setattr(Path, "is_file", fail)
-    with pytest.raises(StoreError, match="disk write failed"):
+    with patch.object(Path, "stat", fail), pytest.raises(StoreError, match="disk write failed"):
         place.exists("a.archive")
 
 

@@ -19,6 +19,7 @@ import msgspec
 from ledger.errors import ConfigError, LedgerError
 from ledger.merkle import HASH_BYTES
 from ledger.state.anchors import checkpoint_digest
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.statements.record_tree import follow_path
 from ledgerd.audit.statements.timestamp_responses import decode_response
@@ -181,14 +182,16 @@ class Timestamper:
         checkpoint = read_anchor(self._client.signer).latest
         file = self._client.folder / STAMPS_FOLDER / f"{today}.json"
         digest = checkpoint_digest(checkpoint)
-        is_checkpoint_due = checkpoint.number > 0 and not file.exists() and digest != _last_stamped_digest(file.parent)
+        is_checkpoint_due = (
+            checkpoint.number > 0 and not is_present(file) and digest != _last_stamped_digest(file.parent)
+        )
         if not roots and not is_checkpoint_due:
             return
         root, paths = join_accounts(list(roots.values())) if roots else (secrets.token_bytes(HASH_BYTES), [])
         last_step = [digest] if checkpoint.number else []
         response = self._authority.stamp(follow_path(root, last_step))
         until_ms = tables.read_position().time_ms
-        if checkpoint.number and not file.exists():
+        if checkpoint.number and not is_present(file):
             create_folder(file.parent)
             replace_private_file(file, msgspec.json.encode(CheckpointStamp(checkpoint.number, digest, root, response)))
         for partner, path in zip(roots, paths, strict=True):
@@ -212,7 +215,7 @@ def _read_history_root(client: Client, size: int) -> bytes:
 def read_statement_stamp(journal: OwnJournal, digest: str) -> bytes | None:
     """Return the time stamp of a statement, if it has one. Raises StoreError."""
     name = _STATEMENT_PREFIX + digest
-    return journal.read_file(name) if (journal.path / name).exists() else None
+    return journal.read_file(name) if is_present(journal.path / name) else None
 
 
 def read_records_stamps(journal: OwnJournal, client: Client) -> list[RecordsStamp]:

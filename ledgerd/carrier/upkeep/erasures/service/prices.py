@@ -10,6 +10,7 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Final
 
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.spool_files import ROUTER_COPIES
 from ledgerd.carrier.billing.journal.own_accounts import OwnAccount, OwnAccounts
@@ -40,7 +41,7 @@ def keep_prices(carrier: Carrier, service: CarrierService | None, calls: ErasedC
     chain = carrier.own_chain
     follower = None if runner is None else runner.settlement.follower
     path = chain.settlement / FILE_NAME
-    if follower is None and not path.exists():
+    if follower is None and not is_present(path):
         return
     if follower is not None and runner is not None and (running := runner.running) is not None:
         follower.wait_until_synced(running.node.engine.final.height, SYNC_WAIT_S)
@@ -57,7 +58,7 @@ def keep_prices(carrier: Carrier, service: CarrierService | None, calls: ErasedC
     if service is not None:
         service.router.store.erased_cdrs.keep(times)
         service.router.store.copies.save()
-    elif times and (carrier.spool / "vault" / "vault.sqlite").exists():
+    elif times and is_present(carrier.spool / "vault" / "vault.sqlite"):
         with shared_vault(carrier.spool / "vault", read_secret(carrier.secret)) as vault:
             erased = ErasedCdrs(vault, DeliveredCalls(vault))
             copies = TableCopies(vault, carrier.path / ROUTER_COPIES)
