@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ledger.errors import ConfigError
+from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.intake.vault.key_files import end_of_month_ms
 from ledgerd.intake.vault.old_rows import holds as row_holds
 from ledgerd.intake.vault.private_parts import UnreadableBody
@@ -96,7 +97,7 @@ class DisputeHolds:
                 if self._files.record_number(key) is None:
                     raise ConfigError("no such record in the vault", where="record_key", actual=key)
             with self._files.transaction() as db:
-                values = (reason, who, now_ms)
+                values = (mask_telephone_numbers(reason), who, now_ms)
                 number = db.execute("INSERT INTO hold (reason, who, since_ms) VALUES (?, ?, ?)", values).lastrowid
                 targets += (
                     [("pinned", key) for key in row_holds.deferred_record_keys(self._files, hashed)] if hashed else []

@@ -5,6 +5,7 @@ import shutil
 from contextlib import closing
 
 import pytest
+from harness.warm_start import run_program
 
 from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
 from tests.integration.node.joined_kit import JoinedNode
@@ -19,6 +20,19 @@ NUMBER = "+442079460001"
 def node(tmp_path):
     with JoinedNode(tmp_path) as joined:
         yield joined.start()
+
+
+def test_reason_of_a_released_hold_does_not_keep_the_number(node):
+    node.succeed("feed", "kamailio", stdin=lines_of(cdr(1)))
+    node.wait_for_records(1)
+    node.kill()
+    options = "--by", "Ann", "--vault", node.home / "data/vault", "--member-secret", node.home / "secret"
+    hold = "hold", "--subject", NUMBER, "--reason", f"Complaint by {NUMBER}"
+    for words in (hold, ("release", "1", "--spool", node.home / "data/spool")):
+        done = run_program("ledgerd.cli.ledgerctl", "vault", *words, *options)
+        assert done.returncode == 0, done.stderr
+    node.succeed("erase", NUMBER, "--reason", "a letter")
+    assert (node.ctl("erase", NUMBER, "--verify").returncode, files_with(node.home, NUMBER[1:])) == (0, [])
 
 
 def test_closed_letters_leave_the_disk_and_fail_the_verdict_until_then(node):
