@@ -25,6 +25,7 @@ from tests.integration.carrier.settling_kit import (
     cents_from_alpha,
     owed_by_alpha,
 )
+from tests.integration.privacy.kit import forms, with_zstd_frames
 from tests.waiting import WAIT_S
 
 FIRST, SECOND, THIRD = range(TODAY - 4, TODAY - 1)
@@ -139,6 +140,8 @@ def check_archive(alpha, balance, waiting_calls):
     genesis = Carrier.open(alpha.carrier.path).chain("beta").genesis_file
     said = alpha.run("ledger-verify", "archive", "beta.closing", "--genesis", genesis, "--json", "report.json")
     assert "OK: chain closed by alpha" in said
+    contents = with_zstd_frames((alpha.carrier.path.parent / "beta.closing").read_bytes())
+    assert [form for form in forms(b"33142680") if form in contents] == []
     report = json.loads((alpha.carrier.path.parent / "report.json").read_text())
     assert [(one["digest"], one["payments"]) for one in report["agreed"]] == [(balance["digest"], balance["payments"])]
     seconds = sum(call.seconds for call in waiting_calls)

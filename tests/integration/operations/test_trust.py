@@ -13,7 +13,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import pytest
 from structlog.testing import capture_logs
@@ -32,7 +32,10 @@ Serve = Callable[[Pair], str]
 class Peers(http.server.BaseHTTPRequestHandler):
     """A node without peers."""
 
+    tokens: ClassVar[list[str | None]] = []
+
     def do_GET(self) -> None:
+        self.tokens.append(self.headers["Authorization"])
         body = b'{"peers": []}'
         self.send_response(200)
         self.send_header("Content-Type", "application/json")
@@ -140,6 +143,27 @@ async def test_python_clients_report_an_untrusted_certificate(serve: Serve, auth
     async with AsyncClient(url) as waiting:
         with pytest.raises(NoAnswer, match=told):
             await waiting.get("/v1/status")
+
+
+async def test_python_clients_trust_the_authority_of_the_shell(monkeypatch, serve: Serve, authority, tmp_path) -> None:
+    url = serve(write_certificate(tmp_path, "node", hosts=["127.0.0.1"], signer=authority))
+    monkeypatch.setenv("LEDGERCTL_URL", url)
+    monkeypatch.setenv("LEDGERCTL_CA_FILE", str(authority.certificate))
+    with Client() as client:
+        assert await asyncio.to_thread(client.get, "/v1/peers") == {"peers": []}
+    async with AsyncClient() as waiting:
+        assert await waiting.get("/v1/peers") == {"peers": []}
+
+
+def test_verifier_sends_the_shells_token_only_to_the_shells_node(capsys, monkeypatch, serve, authority, tmp_path):
+    certificate = write_certificate(tmp_path, "node", hosts=["127.0.0.1"], signer=authority)
+    own, other = serve(certificate), serve(certificate)
+    monkeypatch.setenv("LEDGERCTL_URL", own)
+    monkeypatch.setenv("LEDGERCTL_TOKEN", "lt_shell")
+    for url, expected in ((own, "Bearer lt_shell"), (other, None)):
+        Peers.tokens.clear()
+        run(capsys, monkeypatch, verify.main, "chain", url, "--ca-file", str(authority.certificate))
+        assert set(Peers.tokens) == {expected}
 
 
 def test_feed_reports_an_untrusted_certificate_and_unsent_records(serve: Serve, tmp_path: Path) -> None:

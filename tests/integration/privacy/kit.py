@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import urllib.error
 import urllib.request
 from collections.abc import Iterable
+from compression import zstd
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,6 +18,15 @@ def forms(text: bytes) -> set[bytes]:
     wide = text.decode().encode("utf-16-le")
     coded = {base64.b64encode(bytes(shift) + text)[-(-4 * shift // 3) :].rstrip(b"=")[:-1] for shift in range(3)}
     return {text, wide, text.hex().encode(), *coded}
+
+
+def with_zstd_frames(data: bytes) -> bytes:
+    """Return data followed by the contents of the Zstandard frames in it, as an archive of blocks has them."""
+    contents = [data]
+    for magic in re.finditer(re.escape(b"\x28\xb5\x2f\xfd"), data):
+        with suppress(zstd.ZstdError):
+            contents.append(zstd.ZstdDecompressor().decompress(data[magic.start() :]))
+    return b"".join(contents)
 
 
 def read_files(paths: Iterable[Path]) -> dict[Path, bytes]:

@@ -1,6 +1,7 @@
 """A marked number reaches a service in watched files, by import and over HTTP. After its erasure, no file has it.
 
 ``test_erasure_everywhere`` has HEP, RADIUS, Kafka and databases, and ``test_kamailio_unsent`` the proxy's arguments.
+``test_disputes`` searches a dispute's evidence, and ``test_losing_and_leaving`` a closing archive.
 """
 
 import gzip
@@ -19,7 +20,7 @@ from typer.testing import CliRunner
 from ledgerd.cli import ledgerctl
 from tests.integration.carrier.backoffice.imports.sources_kit import carrier, export
 from tests.integration.legs.kit import DAY, make_calls
-from tests.integration.privacy.kit import forms, read_files
+from tests.integration.privacy.kit import forms, read_files, with_zstd_frames
 from tests.integration.service.whole_way_kit import until
 from tests.ledgerd.intake.cdr.captures.capture_kit import capture_of
 from tests.ledgerd.intake.sip.flows import CUSTOMER, GATEWAYS, Flow
@@ -38,7 +39,7 @@ def unpack(file, data):
     if zipfile.is_zipfile(file):
         with zipfile.ZipFile(file) as archive:
             return b"".join(map(archive.read, archive.namelist()))
-    return gzip.decompress(data) if file.suffix == ".gz" else data
+    return gzip.decompress(data) if file.suffix == ".gz" else with_zstd_frames(data)
 
 
 def files_with_mark(folder):
@@ -126,6 +127,9 @@ def test_commands_write_the_number_only_to_private_files(tmp_path, monkeypatch, 
         alpha.import_file(export(calls[:4]), choices={"timezone": "UTC"})
         alpha.post_cdrs(call.cdr() for call in calls[4:])
         alpha.wait_until_idle()
+        reason = ("--reason", f"Calls to +{MARK}")
+        note = alpha.command("note", "credit", "beta", str(DAY), "0.05", *reason)
+        assert "stored as" in " ".join(note.split())
         alpha.close_day()
         alpha.wait_until_idle()
         # One call is held, and one is a dead letter.
@@ -140,6 +144,7 @@ def test_commands_write_the_number_only_to_private_files(tmp_path, monkeypatch, 
             "export calls.csv",
             "export calls.jsonl",
             "chain-export chain.export",
+            "archive blocks",
             f"report {month} --out .",
             f"energy report {month} --out energy.xlsx",
             "books show beta --out account.xlsx",
@@ -164,15 +169,33 @@ def test_commands_write_the_number_only_to_private_files(tmp_path, monkeypatch, 
 
 
 @pytest.mark.usefixtures("usual_umask")
-def test_only_the_owner_can_read_the_files_of_a_comparison(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("command", "with_numbers"),
+    [
+        ("compare", {"d.csv"}),
+        ("invoice --invoice invoice.csv --prices deck.csv --period 2026-11", {"d.html", "d.xlsx"}),
+    ],
+)
+def test_only_the_owner_can_read_the_files_of_a_comparison_or_invoice_check(
+    tmp_path, monkeypatch, command, with_numbers
+):
     monkeypatch.chdir(tmp_path)
     rows = [f"2026-11-30 10:{n:02}:00,+33199001{n:03},+{MARK[:-2]}{n + 40},600\n" for n in range(38)]
     for name, some in ("ours", rows[:-1]), ("theirs", rows):
         (tmp_path / f"{name}.csv").write_text("Answer Time,Caller,Called,Billsec\n" + "".join(some))
+    (tmp_path / "deck.csv").write_text("Destination,Prefix,Rate,Currency\nUK,44,0.01,EUR\n")
+    (tmp_path / "invoice.csv").write_text("Destination,Calls,Minutes,Rate,Amount\nUK,38,380,0.01,3.80\n")
     outputs = {"--differences": "d.csv", "--html": "d.html", "--xlsx": "d.xlsx", "--json": "d.json"}
-    words = ["compare", "--ours", "ours.csv", "--theirs", "theirs.csv", *(w for pair in outputs.items() for w in pair)]
-    CliRunner().invoke(ledgerctl.app, words)
-    assert "d.csv" in files_with_mark(tmp_path)
+    words = [
+        *command.split(),
+        "--ours",
+        "ours.csv",
+        "--theirs",
+        "theirs.csv",
+        *(w for pair in outputs.items() for w in pair),
+    ]
+    result = CliRunner().invoke(ledgerctl.app, words)
+    assert with_numbers <= set(files_with_mark(tmp_path)), result.output
     assert {file.name: stat.S_IMODE(file.stat().st_mode) for file in tmp_path.glob("d.*")} == dict.fromkeys(
         outputs.values(), 0o600
     )

@@ -45,6 +45,12 @@ def test_backup_of_a_service_that_has_lost_a_part_keeps_the_earlier_one(world, l
     assert (world.root / f"{BACKUP}.unverified").exists()
 
 
+def test_backup_says_whether_it_includes_the_governance_key(world):
+    assert "including the governance key" in succeed("ledgerctl", "backup", "alpha", "with.backup")
+    shutil.move("alpha/govern.pem", "offline.pem")
+    assert "including the governance key" not in succeed("ledgerctl", "backup", "alpha", "without.backup")
+
+
 def ask_doctor(world):
     world.alpha.start()
     try:

@@ -61,6 +61,7 @@ from ledgerd.doctor.answers import (
 )
 from ledgerd.doctor.examine import examine, findings_of_agent
 from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, bytes_text, duration_text, worst_level
+from ledgerd.doctor.link_findings import check_endpoint
 from ledgerd.intake.agent.inputs.source_gaps import SourceGap
 from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
@@ -173,6 +174,17 @@ def everywhere(answer: Producers) -> list[NodeAnswers]:
 
 
 # -- all is well -----------------------------------------------------------------------------------------------------
+
+
+def test_endpoint_on_the_chain_is_stale_only_if_it_is_this_nodes_and_differs_from_its_option() -> None:
+    old, new = "wss://old.example:9090", "wss://new.example:9090"
+    candidates = [answer_of(RankedCandidate, member_id=name, key_id=name, endpoint=old) for name in NAMES]
+    alpha = node("alpha", candidates=candidates)
+    (finding,) = check_endpoint(alpha, new)
+    assert (finding.level, old in finding.what, new in finding.what) == (Level.WARN, True, True)
+    assert list(check_endpoint(alpha, old)) == []
+    second_node = replace(alpha, peers=[PeerAnswer("alpha", "", is_open_plaintext=False, key_id="alpha")])
+    assert list(check_endpoint(second_node, new)) == []
 
 
 def test_node_that_catches_up_over_a_full_link_blames_nobody_else() -> None:
