@@ -15,7 +15,7 @@ Source: docs/spec/protocol.md, "Forwarding".
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Iterable
 from dataclasses import dataclass
 from hashlib import sha256
@@ -52,8 +52,8 @@ class Forwarding:
         """For each peer, the keys of the nodes to which it is connected directly."""
         self._known: OrderedDict[bytes, None] = OrderedDict()
         self._offers: OrderedDict[bytes, _Offer] = OrderedDict()
-        self._unsent_digests: list[bytes] = []
-        self._offer_ms: int | None = None
+        self._unsent_digests: deque[tuple[int, bytes]] = deque()
+        """The digests that no peer has been sent yet, each after the time of its offer."""
 
     def peer_up(self, peer: PeerId, *, is_direct: bool) -> None:
         """Add a peer that has connected. is_direct: False for a tunnel, in which votes may wait behind bulk."""
@@ -96,9 +96,7 @@ class Forwarding:
             digest = digest_of(signed)
             self._offers[digest] = _Offer(signed, connected)
             drop_oldest(self._offers, limits.OFFERS_MAX)
-            self._unsent_digests.append(digest)
-            if self._offer_ms is None:
-                self._offer_ms = now_ms + limits.OFFER_DELAY_MS
+            self._unsent_digests.append((now_ms, digest))
         return others
 
     def receive(self, message: Neighbours | Have | Want, sender: PeerId) -> bool:
@@ -123,15 +121,18 @@ class Forwarding:
 
     def next_timer_ms(self) -> int | None:
         """Return when ``handle_timer`` is due; None if there is nothing to wait for."""
-        return self._offer_ms
+        return self._unsent_digests[0][0] + limits.OFFER_DELAY_MS if self._unsent_digests else None
 
     def handle_timer(self, *, now_ms: int) -> None:
         """Send the collected digests if they are due."""
-        if self._offer_ms is None or now_ms < self._offer_ms:
+        due_ms = self.next_timer_ms()
+        if due_ms is None or now_ms < due_ms:
             return
-        offers = [(digest, self._offers[digest]) for digest in self._unsent_digests if digest in self._offers]
-        self._unsent_digests = []
-        self._offer_ms = None
+        offers: list[tuple[bytes, _Offer]] = []
+        while self._unsent_digests and self._unsent_digests[0][0] + limits.OFFER_AGE_MS_MIN <= now_ms:
+            _, digest = self._unsent_digests.popleft()
+            if digest in self._offers:
+                offers.append((digest, self._offers[digest]))
         for peer in self._neighbours:
             digests = [digest for digest, offer in offers if peer in offer.peers]
             for start in range(0, len(digests), limits.VOTES_MAX):

@@ -152,6 +152,8 @@ VOTES_SEEN_MAX = 4_096
 """Votes to remember: nearly 200 heights of 21 producers."""
 OFFER_DELAY_MS = 200
 """Digests of blocks and votes are collected this long. By then, a peer has what the signer sent it."""
+OFFER_AGE_MS_MIN = 100
+"""A younger digest waits for the next collection, or peers would request what is still on its way to them."""
 OFFERS_MAX = 256
 """Blocks and votes that peers may request by their digests: those of twelve slots with 21 producers."""
 DIGEST_BYTES = 12
