@@ -220,7 +220,7 @@ class SigningPermissions:
         return self.restart_guard.may_vote(key_id)
 
     def may_seal(self, key_id: bytes, slot: int) -> bool:
-        """Return whether a key of this node may seal in ``slot``, which is the current one by this node's clock."""
+        """Return whether a key of this node may seal in ``slot``: the current one by its clock, or the next."""
         return self.restart_guard.may_seal(key_id, slot) and self.is_time_confirmed(slot)
 
     def is_time_confirmed(self, slot: int) -> bool:

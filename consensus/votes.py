@@ -233,6 +233,10 @@ class VotePool:
         """Return the verified signature on the vote of ``key_id`` for ``link``; None if there is no such vote."""
         return self._signatures_by_link.get(link, {}).get(key_id)
 
+    def voters(self, link: Link) -> AbstractSet[bytes]:
+        """Return the ids of the keys that have voted for ``link``."""
+        return self._signatures_by_link.get(link, {}).keys()
+
     def prune(self, final_height: int) -> None:
         """Drop votes for targets at or below the final block."""
         self._signatures_by_link = {

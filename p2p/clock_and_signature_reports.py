@@ -109,6 +109,11 @@ class PeerReportExchange:
         """Return by how much the clocks of the peers are ahead of ours, ascending."""
         return sorted(ahead_ms for peer in self._peers.values() if (ahead_ms := peer.ahead_ms) is not None)
 
+    def skew_ms_of(self, peer_id: PeerId) -> int | None:
+        """Return by how much the clock of a peer is ahead of ours; None if that is unknown."""
+        peer = self._peers.get(peer_id)
+        return None if peer is None else peer.ahead_ms
+
     def round_trip_ms(self, peer_id: PeerId) -> int:
         """Return the round trip to a peer by the latest reports; 0 if it is unknown."""
         peer = self._peers.get(peer_id)

@@ -604,6 +604,27 @@ tests:
           - labels: '{alertname="LedgerLinkFull", instance="ill"}'
             value: 1
 
+  # LedgerVotesSlow: for ten minutes. The empty slots are not blamed on a producer.
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_slots_per_block{job="ledgerd",instance="ill"}'
+        values: "4x40"
+      - series: 'ledgerd_slots_missed_total{job="ledgerd",instance="ill",producer="beta"}'
+        values: "0+12x40"
+      - series: 'ledgerd_slots_sealed_total{job="ledgerd",instance="ill",producer="beta"}'
+        values: "0+3x40"
+      - series: 'ledgerd_slots_per_block{job="ledgerd",instance="well"}'
+        values: "2x5 1x34"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 8m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 35m
+        exp_samples:
+          - labels: '{alertname="LedgerVotesSlow", instance="ill"}'
+            value: 1
+
   # LedgerDiskSlow: a tenth of a slot on average
   - interval: 1m
     input_series:

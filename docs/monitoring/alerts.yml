@@ -185,6 +185,7 @@ groups:
         expr: >-
           increase(ledgerd_slots_missed_total[15m])
           > increase(ledgerd_slots_sealed_total[15m])
+          unless on (instance, job, chain) max_over_time(ledgerd_slots_per_block[15m]) > 1
         for: 15m
         labels:
           severity: ticket
@@ -215,6 +216,16 @@ groups:
           summary: "Finality on {{ $labels.instance }} takes {{ $value | humanizeDuration }} (95th percentile)"
           description: "One or two slots is normal. Check for missed slots, event loop lag and slow links between producers. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
+
+      - alert: LedgerVotesSlow
+        expr: ledgerd_slots_per_block > 1
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Votes take longer than a slot to reach {{ $labels.instance }}, so only one slot in {{ $value }} has a block"
+          description: "Records become final later. Run ledgerctl doctor, which says whether the network or the nodes are the cause. See docs/operate/runbook.md, Votes are slow."
+          runbook_url: "https://wiki.example/ledgerd/runbook#votes-are-slow"
 
       - alert: LedgerEventLoopSlow
         expr: >-

@@ -36,6 +36,7 @@ from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
 from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
+from ledgerd.node.core.monitoring.slow_votes import SlowVotes
 from p2p.links import LinkReport
 
 DIGITS_MAX: Final = 20
@@ -121,6 +122,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     full_links: tuple[str, ...] = ()
     is_backlogged: bool = False
     disk_sync_ms: int = 0
+    slow_votes: SlowVotes | None = None
     call_impairments: tuple[str, ...] = ()
     handing_on: KafkaExportAnswer | None = None
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from consensus.engine import STALL_SLOTS
+from consensus.restart_guard import EARLY_SLOTS
 from consensus.votes import faults_tolerated
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
@@ -74,6 +75,7 @@ def findings_of_chain(answers: Answers) -> Iterator[DoctorFinding]:
     yield from _check_votes(answers, best)
     yield from _check_halt(best)
     yield from _check_next_election(best)
+    yield from _check_vote_delay(answers)
     yield from _check_slots(best)
     yield from _check_versions(answers)
     yield from _check_governance(best)
@@ -133,7 +135,7 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> DoctorFinding:
 
 def _has_just_resumed(status: StatusAnswer, heartbeat_slots: int) -> bool:
     """Return whether new blocks follow an old final one. On an idle chain, only later heartbeats make them final."""
-    is_head_recent = 0 <= status.slot - status.head.slot <= heartbeat_slots + STALL_SLOTS
+    is_head_recent = -EARLY_SLOTS <= status.slot - status.head.slot <= heartbeat_slots + STALL_SLOTS
     is_usual_lead = 0 < status.head.height - status.final.height <= IDLE_HEARTBEATS
     return status.sync.state == "in-step" and is_head_recent and is_usual_lead
 
@@ -290,9 +292,25 @@ def _has_live_node(answers: Answers, member_id: str) -> bool:
     return member_id in answering | connected
 
 
+def _check_vote_delay(answers: Answers) -> Iterator[DoctorFinding]:
+    for node in answers.nodes:
+        if (slow := node.status.slow_votes) is None:
+            continue
+        what = (
+            f"votes take {slow.round_ms:,} ms, which is longer than a slot, so only one slot in "
+            f"{slow.slots_per_block} has a block; the round trip to a quorum is {slow.round_trip_ms:,} ms"
+        )
+        if slow.cause == "network":
+            todo = "The network is the cause. Find the slow links with ledgerctl show peers"
+        else:
+            todo = "The nodes are the cause. Check the producers' CPU load and disks"
+        yield warn("slots", node.name, what, f"{todo}. See docs/operate/runbook.md, Votes are slow")
+
+
 def _check_slots(best: NodeAnswers) -> Iterator[DoctorFinding]:
-    # A node that is catching up counts the slots of the blocks that it lacks as missed.
-    if best.producers is None or best.status.sync.state == "syncing":
+    # A node that is catching up counts the slots of the blocks that it lacks as missed. Slots that are left empty
+    # because votes are slow count as well, and are no producer's fault.
+    if best.producers is None or best.status.sync.state == "syncing" or best.status.slow_votes is not None:
         return
     missing = [s for s in best.producers.producers if s.missed >= MISSED_MIN and s.missed > s.sealed]
     for seat in missing:

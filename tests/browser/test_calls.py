@@ -330,6 +330,10 @@ STANDING: list[tuple[dict[str, Any], str]] = [
     ({"bans": [{"member_id": "beta", "remaining_ms": 540_000}]}, "beta sent invalid messages, and is banned for"),
     ({"banned_by": ["beta"], "sync": {"state": "alone"}}, "This node is banned by beta"),
     ({"full_links": ["beta"]}, "A network link is full. Data to or from beta is queued"),
+    (
+        {"slow_votes": {"round_ms": 3_100, "slots_per_block": 4, "cause": "network"}},
+        "Votes are slow. They take 3,100 ms",
+    ),
     ({"disk_sync_ms": 1_500}, "This node's disk is slow."),
 ]
 

@@ -52,7 +52,9 @@ def test_key_with_a_record_may_sign_once_a_quorum_has_reported() -> None:
     assert guard.longest_wait(view(100)) == SigningWait(SigningStatus.AWAITING_REPORTS, reports=1)
     tell(guard, 2)
     assert guard.update_waits(view(100)) == [OWN]
-    assert (guard.may_vote(OWN), guard.may_seal(OWN, 100)) == (True, True)
+    assert guard.may_vote(OWN)
+    # A block for the slot of the start, or an early one for the next, may not have reached the peers yet.
+    assert [guard.may_seal(OWN, slot) for slot in (100, 101, 102)] == [False, False, True]
     assert guard.longest_wait(view(100)) == SigningWait(SigningStatus.ALLOWED)
 
 
@@ -80,8 +82,15 @@ def test_with_its_record_it_may_seal_in_a_later_slot_before_anybody_told() -> No
     Records thus get into blocks even when too few producers are running to form a quorum.
     """
     guard = begin(SigningStatus.AWAITING_REPORTS)
-    assert [guard.may_seal(OWN, slot) for slot in (99, 100, 101)] == [False, False, True]
+    assert [guard.may_seal(OWN, slot) for slot in (99, 100, 101, 102)] == [False, False, False, True]
     assert not guard.may_vote(OWN)
+
+
+def test_sole_voter_seals_at_once_after_a_start() -> None:
+    guard = RestartGuard(EPOCH_SLOTS)
+    guard.add_key(OWN, SigningStatus.AWAITING_REPORTS)
+    guard.update_waits(ChainStatus(100, 0, 0, 0, [VotingSet(0, (Producer("own", OWN, bytes(33)),))]))
+    assert guard.may_seal(OWN, 100)
 
 
 def test_before_the_first_look_nothing_is_signed() -> None:
@@ -254,9 +263,9 @@ def test_a_clock_that_is_off_stops_sealing_but_no_votes() -> None:
     tell(guard, 1, 2)
     guard.update_waits(view(100))
     guard.is_clock_off = True
-    assert (guard.may_vote(OWN), guard.may_seal(OWN, 101)) == (True, False)
+    assert (guard.may_vote(OWN), guard.may_seal(OWN, 102)) == (True, False)
     guard.is_clock_off = False
-    assert guard.may_seal(OWN, 101)
+    assert guard.may_seal(OWN, 102)
 
 
 def slot_of_release(voters, nodes, reporting, *, signed_at=(), status=SigningStatus.RECORD_OUTDATED):

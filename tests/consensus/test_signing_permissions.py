@@ -149,7 +149,7 @@ def test_restarted_node_signs_as_soon_as_peers_have_reported() -> None:
     bench.tell_all(13, to=[0])
     assert bench.standing(0) is SigningStatus.ALLOWED
     before = len(bench.sent[0])
-    bench.run(13, 1)
+    bench.run(15, 1)
     assert [type(m) for m in bench.sent[0][before:]].count(Vote) == 1
 
 
@@ -159,7 +159,8 @@ def test_a_whole_cluster_restarts() -> None:
         bench.restart(n)
     bench.tell_all(13)
     final = bench.observer.final.height
-    bench.run(13, 3)
+    # All skip the slot of their start, and the next.
+    bench.run(15, 3)
     assert bench.observer.final.height > final + 1
 
 
@@ -227,12 +228,12 @@ def test_wait_continues_after_a_restart() -> None:
 def test_a_new_member_of_an_old_chain_signs_once_a_block_is_final_without_it() -> None:
     bench = TellingBench()
     bench.tell_all(0, to=[0, 1, 2])
-    bench.run(1, 16, silent=[3])
+    bench.run(1, 17, silent=[3])
     assert bench.observer.final.height > EPOCH_SLOTS
-    bench.tell_all(17, to=[3])
-    bench.run(17, 1)
+    bench.tell_all(18, to=[3])
+    bench.run(18, 1)
     assert bench.standing(3) is SigningStatus.NEW
-    bench.run(18, 4)
+    bench.run(19, 5)
     assert bench.standing(3) is SigningStatus.ALLOWED
     assert bench.engines[3].guard.max_source > EPOCH_SLOTS
 

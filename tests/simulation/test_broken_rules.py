@@ -31,6 +31,7 @@ from ledgerd.node.simulator.disk import SegmentedStore, SimStore
 from ledgerd.node.simulator.node import SimNode
 from ledgerd.node.simulator.plan import SLOTS, draw_plan
 from ledgerd.node.simulator.schedules import LONG_SLOTS
+from tests.simulation.kit import FixedPacer
 
 SEEDS = range(200)
 """A broken rule is found long before the last of them; whatever else changes, there is room."""
@@ -91,7 +92,7 @@ def test_sealing_a_decision_beyond_the_allowance_is_detected(monkeypatch: pytest
 
     monkeypatch.setattr(PendingTransactions, "_add_decision", without_allowance)
     assert re.search(
-        "rejects a block of honest .* allowance", first_violation(frozenset(), allowances=True, known_seed=9)
+        "rejects a block of honest .* allowance", first_violation(frozenset(), allowances=True, known_seed=19)
     )
 
 
@@ -103,12 +104,12 @@ def test_removing_rule_v1_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_removing_rule_v2_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VoteGuard, "may_vote", lambda self, link: link.target.height >= self.next_target)
-    assert first_violation(ALL_FAULTS, known_seed=50)[:3] == "V2:"
+    assert first_violation(ALL_FAULTS, known_seed=15)[:3] == "V2:"
 
 
 def test_removing_rule_v3_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VoteGuard, "after_seal", lambda self, _slot: self)
-    assert first_violation(CRASHES, known_seed=16)[:3] == "V3:"
+    assert first_violation(CRASHES, known_seed=36)[:3] == "V3:"
 
 
 def test_sending_a_vote_before_storing_it_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -140,7 +141,7 @@ def test_replaying_a_torn_batch_is_detected(monkeypatch: pytest.MonkeyPatch) -> 
         self.write(WriteBatch(torn))
 
     monkeypatch.setattr(SimStore, "recover", replay_what_is_there)
-    assert first_violation(CRASHES, known_seed=51) != "nothing found"
+    assert first_violation(CRASHES, known_seed=25) != "nothing found"
 
 
 def test_naive_finality_produces_conflicting_final_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -159,8 +160,9 @@ def test_naive_finality_produces_conflicting_final_blocks(monkeypatch: pytest.Mo
                 return
 
     monkeypatch.setattr(Engine, "_update_head", update_and_finalise)
-    # Such conflicts are rare. With blocks only at the start of slots, one of the first seeds has one.
+    # Such conflicts are rare. With every block at the start of its slot, one of the first seeds has one.
     monkeypatch.setattr(Engine, "next_timer_ms", lambda self: block_time_ms(self.genesis, self._timer_slot + 1))
+    monkeypatch.setattr("consensus.engine.Pacer", FixedPacer)
     assert first_violation(ALL_FAULTS)[:11] == "conflicting"
 
 
@@ -243,7 +245,7 @@ def test_storing_unverified_transactions_from_peers_is_detected(monkeypatch: pyt
     """Where a disk rots, what a liar gives instead of what was lost."""
 
     monkeypatch.setattr(peer_fetcher, "is_authentic_transaction", lambda *_: True)
-    assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=12)
+    assert "stores a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=4)
 
 
 def test_backfilling_unverified_headers_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -251,7 +253,7 @@ def test_backfilling_unverified_headers_is_detected(monkeypatch: pytest.MonkeyPa
         return block_id_of(sealed.header) == block_id
 
     monkeypatch.setattr(final_data_checks, "is_authentic_header", has_id)
-    assert "stores a header that no producer signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=143)
+    assert "stores a header that no producer signed" in first_violation(ALL_FAULTS, archiving=True, known_seed=37)
 
 
 def test_serving_damaged_transactions_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -271,7 +273,7 @@ def test_unrepaired_damage_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_accepting_unverified_snapshot_records_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_records, "verify_day", lambda *_: None)
-    violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True, known_seed=43)
+    violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True, known_seed=60)
     assert re.search("has a different record index|rejects a block of honest .* already in the chain", violation)
 
 

@@ -39,41 +39,35 @@ def final_blocks(producers: int, way_ms: int, plan: Callable[[Simulation], None]
     return [(slot * SLOT_MS, max(times_ms)) for slot, times_ms in told.items() if len(times_ms) == producers]
 
 
-def finality_ms(producers: int, way_ms: int) -> list[int]:
-    """Return, of each block, how long after its slot began it was final at the last node; sorted.
-
-    The first block is left out: the chain was at rest, so it was sealed when the transaction came.
-    """
+@pytest.mark.parametrize(("producers", "way_ms"), [(4, 10), (4, 200), (7, 50), (7, 300), (21, 150)])
+def test_under_steady_load_finality_takes_two_round_trips_or_a_slot_and_one(producers: int, way_ms: int) -> None:
+    """The first block is left out: the chain was at rest, so it was sealed when the transaction came."""
     blocks = final_blocks(producers, way_ms, lambda simulation: simulation.schedule_transactions(0, SLOTS))
-    return sorted(final_ms - began_ms for began_ms, final_ms in blocks[1:])
-
-
-@pytest.mark.parametrize(("producers", "way_ms"), [(4, 10), (4, 200), (4, 490), (7, 50), (7, 300), (21, 150)])
-def test_finality_takes_one_slot_plus_a_round_trip(producers: int, way_ms: int) -> None:
-    times_ms = finality_ms(producers, way_ms)
+    times_ms = [final_ms - began_ms for began_ms, final_ms in blocks[1:]]
     assert len(times_ms) >= SLOTS - 2
-    assert (times_ms[0], times_ms[-1]) == (SLOT_MS + 2 * way_ms,) * 2
+    assert (min(times_ms), max(times_ms)) == (4 * way_ms, SLOT_MS + 2 * way_ms)
 
 
-def test_nothing_is_final_if_a_round_trip_does_not_fit_in_a_slot() -> None:
-    """Every slot has a block, and none carries the certificate of the one before."""
-    assert finality_ms(4, SLOT_MS // 2) == []
+def test_round_trip_that_just_fits_into_a_slot_takes_a_slot_and_that_round_trip() -> None:
+    blocks = final_blocks(4, 490, lambda simulation: simulation.schedule_transactions(0, SLOTS))
+    assert len(blocks) >= SLOTS - 1
+    assert max(final_ms - began_ms for began_ms, final_ms in blocks[1:]) == SLOT_MS + 2 * 490
 
 
 @pytest.mark.parametrize(
     ("way_ms", "after_ms", "took_ms"),
     [
-        (10, 0, 1_020),
-        (10, 300, 720),
-        (10, 650, 370),
+        (10, 0, 50),
+        (10, 300, 50),
+        (10, 650, 50),
         # Sealed at the start of the next slot.
-        (10, 670, 1_350),
-        (10, 990, 1_030),
-        # Sealed at once, but the next block is too early to carry the certificate: no later than if sealed with it.
-        (200, 450, 1_950),
+        (10, 670, 370),
+        (10, 990, 50),
+        # The next producer waits for the certificate.
+        (200, 450, 1_000),
     ],
 )
-def test_record_on_an_idle_chain_is_final_after_the_next_slot_begins(way_ms: int, after_ms: int, took_ms: int) -> None:
+def test_record_on_an_idle_chain_is_final_after_five_message_delays(way_ms: int, after_ms: int, took_ms: int) -> None:
     slot = 1
     came_ms = slot * SLOT_MS + after_ms
 
@@ -86,9 +80,7 @@ def test_record_on_an_idle_chain_is_final_after_the_next_slot_begins(way_ms: int
 
 def test_documented_finality_table_matches_the_formula() -> None:
     rows = re.findall(r"^\| (\d+) ms \| (.+) \|$", DOCUMENT.read_text(), flags=re.MULTILINE)
-    assert len(rows) == 6
+    assert len(rows) == 5
     for way, cells in rows:
-        for slot_ms, cell in zip((500, 1_000, 2_000), cells.split(" | "), strict=True):
-            after_ms = slot_ms + 2 * int(way)
-            fits = 2 * int(way) < slot_ms
-            assert cell == (f"{after_ms / slot_ms:.2f} slots, {after_ms / 1000:.2f} s" if fits else "**never**")
+        times_ms = 5 * int(way), 4 * int(way), SLOT_MS + 2 * int(way)
+        assert cells.split(" | ") == [f"{time_ms / 1000:.2f} s" for time_ms in times_ms]

@@ -71,6 +71,8 @@ def _summary(facts: dict[str, Any]) -> dict[str, str]:
     if not is_sealing:
         until = f" (until {format_time(signing['until_ms'])})" if signing["until_ms"] else ""
         lines["not signing"] = signing["reason"] + until
+    if slow := facts.get("slow_votes"):
+        lines["slow votes"] = f"{slow['round_ms']:,} ms, caused by the {slow['cause']}"
     if agent := facts.get("agent"):
         lines["own calls waiting"] = f"{agent['backlog']:,}"
         lines["dead letters"] = f"{agent['dead_letters']:,}"
@@ -93,6 +95,7 @@ def _verdict(facts: dict[str, Any]) -> str:
         "the disk is full": facts.get("is_disk_full"),
         f"the node is not in sync ({sync})": sync != "in-step",
         f"the node is not sealing blocks ({signing})": facts.get("is_producer") and signing != "clear",
+        "votes take longer than a slot": facts.get("slow_votes"),
         "protection against forged calls is reduced": facts.get("call_impairments"),
         "a background job has failed": facts.get("failed_jobs"),
     }

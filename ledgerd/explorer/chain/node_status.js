@@ -58,6 +58,11 @@ async function describeLesserFault(status) {
   if (bans) return ["warn", "A connection is banned.", bans];
   const absent = await describeAbsentProducers(status.member_id, AbortSignal.timeout(ANSWER_TIMEOUT_MS));
   if (absent) return absent;
+  if (status.slow_votes) {
+    const { round_ms: roundMs, slots_per_block: slots, cause } = status.slow_votes;
+    const reason = cause === "network" ? "the network between the producers is slow" : "the producers' nodes are slow";
+    return ["warn", "Votes are slow.", `They take ${f.count(roundMs)} ms because ${reason}. Only one slot in ${slots} has a block, and records become final later.`];
+  }
   if (status.full_links?.length) {
     return ["warn", "A network link is full.", `Data to or from ${status.full_links.join(", ")} is queued, so some records become final later. The full link is this node's own, or theirs.`];
   }

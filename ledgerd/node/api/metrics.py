@@ -106,6 +106,11 @@ class _NodeCollector(Collector):
         yield _gauge("ledgerd_slot", "Current slot number.", status.slot)
         length = self._node.genesis.parameters.slot_ms / MS_PER_S
         yield _gauge("ledgerd_slot_length_seconds", "Slot duration in seconds.", length)
+        yield _gauge(
+            "ledgerd_slots_per_block",
+            "Distance between blocks in slots: 1, or more while producers leave slots empty because votes are slow.",
+            status.slow_votes.slots_per_block if status.slow_votes else 1,
+        )
         engine = self._node.engine
         yield _gauge("ledgerd_producers", "Number of producers in the current epoch.", len(engine.producers))
         yield _gauge("ledgerd_quorum", "Number of producers required for a quorum.", engine.quorum)

@@ -239,8 +239,15 @@ class Cluster:
 
     def step(self, *, deliver: Callable[[Block | Vote], bool] = lambda _message: True) -> None:
         """Let one slot pass; ``deliver`` says which messages arrive."""
+        self._run_timers(self.now_ms, deliver)
+        if all(peer.engine.head.slot < self.slot for peer in self.peers):
+            # The producer may be waiting for votes that were lost.
+            self._run_timers(self.peers[0].engine.pacer.wait_end_ms(self.slot), deliver)
+        self.slot += 1
+
+    def _run_timers(self, now_ms: int, deliver: Callable[[Block | Vote], bool]) -> None:
         for peer in self.peers:
-            peer.engine.handle_timer(now_ms=self.now_ms)
+            peer.engine.handle_timer(now_ms=now_ms)
         waiting = [(peer, message) for peer in self.peers for message in peer.take()]
         while waiting:
             sender, message = waiting.pop(0)
@@ -250,9 +257,8 @@ class Cluster:
                 if peer is sender:
                     continue
                 receive = peer.engine.receive_block if isinstance(message, Block) else peer.engine.receive_vote
-                receive(message, now_ms=self.now_ms)
+                receive(message, now_ms=now_ms)
                 waiting += [(peer, answer) for answer in peer.take()]
-        self.slot += 1
 
 
 GOVERNED_SLOTS = 60

@@ -66,6 +66,7 @@ from ledgerd.intake.agent.inputs.source_gaps import SourceGap
 from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
+from ledgerd.node.core.monitoring.slow_votes import SlowVotes
 from p2p.links import LinkReport
 from tests.manual import read_page, read_section
 
@@ -360,6 +361,7 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Level, str, str]]]] = {
     ),
     "is banned": ({"status": {"banned_by": ("beta",)}}, [(Level.WARN, "links", "delta")]),
     "keeps reconnecting": ({"status": {"reconnecting_peers": ("beta",)}}, [(Level.WARN, "links", "delta")]),
+    "slow votes": ({"status": {"slow_votes": SlowVotes(1_600, 2, 20, "nodes")}}, [(Level.WARN, "slots", "delta")]),
     "a full link": ({"status": {"full_links": ("beta",)}}, [(Level.WARN, "links", "delta")]),
     "loss with cubic": ({"peers": lossy_peers("cubic", 20)}, [(Level.WARN, "links", "delta")]),
     "little loss with cubic": ({"peers": lossy_peers("cubic", 4)}, []),
@@ -493,8 +495,9 @@ def test_voters_are_judged_by_the_newest_block_while_finality_is_stalled() -> No
         ({"slot": 12_500}, True),
         ({"head": BlockPoint(HEIGHT + 4, "11" * 32, 12_200)}, True),
         ({"sync": SyncState("alone", 0, HEIGHT + 1)}, True),
+        ({"slot": 12_199}, False),
     ],
-    ids=["resumed", "records wait", "no further block", "nothing becomes final", "no quorum"],
+    ids=["resumed", "records wait", "no further block", "nothing becomes final", "no quorum", "early block"],
 )
 def test_an_idle_chain_that_resumes_after_a_stop_has_not_stalled(changes: dict[str, Any], is_stalled: bool) -> None:
     resumed = {"head": BlockPoint(HEIGHT + 1, "11" * 32, 12_200), "slot": 12_210, "final_age_ms": 7_210_000}

@@ -12,6 +12,7 @@ from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.schemas.types import JsonObject, choices
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
+from ledgerd.node.core.monitoring.slow_votes import SlowVotes
 from p2p.links import LinkReport
 from p2p.peer_scores import Ban
 
@@ -186,6 +187,7 @@ class NodeStatus:
         token_problems: a sentence for each key whose hardware token does not sign.
         failed_jobs: the background jobs whose last attempt failed.
         disk_sync_ms: the median duration of the latest durable writes; 0 if there were none in two minutes.
+        slow_votes: why producers leave slots empty; None if votes arrive in time.
     """
 
     version: str
@@ -237,3 +239,4 @@ class NodeStatus:
     failed_jobs: tuple[FailedJob, ...] = ()
     first_height: int = 1
     backfill: BackfillStatus | None = None
+    slow_votes: SlowVotes | None = None

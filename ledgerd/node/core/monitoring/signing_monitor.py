@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated, Any, Final
 
 from consensus.engine import Engine
-from consensus.restart_guard import SigningStatus, SigningWait
+from consensus.restart_guard import EARLY_SLOTS, SigningStatus, SigningWait
 from ledger.state.transition import block_time_ms
 from ledgerd.base.runtime.clock import STEP_GUARD, format_time
 from ledgerd.base.runtime.repeated_log_events import Reminder
@@ -126,9 +126,10 @@ class SigningMonitor:
         return block_time_ms(self._engine.genesis, self._engine.guard.next_slot)
 
     def _is_guard_after(self, time_ms: int) -> bool:
-        # A block in the current slot moves the guard to the next one, and a chain may not have begun yet.
+        # A block moves the guard to the slot after its own, and a chain may not have begun yet.
         has_sealed = self._engine.guard.next_slot > 0
-        return has_sealed and self._guard_ms > time_ms + self._engine.genesis.parameters.slot_ms + FAR_MS
+        usual_ms = (EARLY_SLOTS + 1) * self._engine.genesis.parameters.slot_ms
+        return has_sealed and self._guard_ms > time_ms + usual_ms + FAR_MS
 
     def _is_stopped_by_skew(self, now_ms: int) -> bool:
         """Return whether the node cannot seal because of a large skew, even if it is unknown whose clock is wrong."""
