@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections.abc import AsyncIterator, Iterable, Sequence
 from datetime import date
 from types import TracebackType
@@ -24,7 +23,7 @@ from ledgerd.client.outcome import State, SubmitResult
 from ledgerd.client.progress_line import ProgressLine
 from ledgerd.client.record_encoding import RECORDS_PATH, encode_records
 from ledgerd.client.record_stream import RecordStream
-from ledgerd.client.submission import TIMEOUT_S, split_batches, submit_batch, wait_for
+from ledgerd.client.submission import TIMEOUT_S, split_batches, submit_batch
 
 if TYPE_CHECKING:
     from ledgerd.client.genesis import Source
@@ -173,7 +172,7 @@ class AsyncClient(BaseClient):
         Raises:
             WaitTimeout: ``timeout_s`` was not given and 30 seconds have passed.
         """
-        return await self._run(wait_for(self._nodes, handed, state, timeout_s=timeout_s, now_s=time.monotonic))
+        return await self._run(self._wait_for_all(handed, state, timeout_s))
 
     # -- the chain out ---------------------------------------------------------------------------------------------
 

@@ -116,6 +116,8 @@ class AsyncioHttp:
                 read_bufsize=LINE_BYTES_MAX, auto_decompress=False, response_class=ResponseAfterUpload
             )
         headers = {"Accept": request.accept, "Accept-Encoding": "identity"}
+        if request.prefer:
+            headers["Prefer"] = request.prefer
         if request.body is not None:
             headers["Content-Type"] = request.content_type
         if self._token:

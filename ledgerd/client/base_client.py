@@ -29,7 +29,8 @@ from ledgerd.client.node_requests import (
     response_error,
 )
 from ledgerd.client.nodes import Nodes
-from ledgerd.client.submission import TRANSACTIONS_PER_REQUEST, split_batches
+from ledgerd.client.outcome import State, SubmitResult
+from ledgerd.client.submission import TRANSACTIONS_PER_REQUEST, split_batches, wait_for
 
 if TYPE_CHECKING:
     # Imported late at run time, because only receipts need cryptography.
@@ -89,8 +90,13 @@ class BaseClient:
     def __repr__(self) -> str:
         return f"{type(self).__name__}({', '.join(self._nodes.urls)})"
 
-    def _get(self, path: str) -> Steps[Any]:
-        return json_of_success((yield from self._nodes.ask(Request(path))), path)
+    def _get(self, path: str, *, prefer: str = "") -> Steps[Any]:
+        return json_of_success((yield from self._nodes.ask(Request(path, prefer=prefer))), path)
+
+    def _wait_for_all(self, handed: Iterable[SubmitResult], state: str, timeout_s: float | None) -> Steps[list[State]]:
+        return wait_for(
+            self._nodes, handed, state, timeout_s=timeout_s, request_timeout_s=self._timeout_s, now_s=time.monotonic
+        )
 
     def _record(self, tx_id: str, index: int) -> Steps[RecordAnswer]:
         record: RecordAnswer = yield from self._get(_record_path(tx_id, index))

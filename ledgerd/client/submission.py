@@ -125,6 +125,8 @@ SETTLED: Final = frozenset({"final", "void", "expired", "skipped", "refused"})
 STATUSES_PER_REQUEST: Final = 64
 POLL_S: Final = 0.2
 POLL_S_MAX: Final = 2.0
+HOLD_S: Final = 1
+"""How long a node is asked to hold a status request while its transactions are not final."""
 
 
 class _TransactionStatus(msgspec.Struct):
@@ -138,11 +140,18 @@ class _StatusResponse(msgspec.Struct):
 
 
 def wait_for(
-    nodes: Nodes, handed: Iterable[SubmitResult], state: str, *, timeout_s: float | None, now_s: Callable[[], float]
+    nodes: Nodes,
+    handed: Iterable[SubmitResult],
+    state: str,
+    *,
+    timeout_s: float | None,
+    request_timeout_s: float,
+    now_s: Callable[[], float],
 ) -> Steps[list[State]]:
     """Wait until all records have reached ``state``, or their state cannot change any more; return their states.
 
     timeout_s: return the states reached after this time; None: raise WaitTimeout after TIMEOUT_S.
+    request_timeout_s: how long the client waits for one answer.
     """
     handed = list(handed) if isinstance(handed, Iterable) else [handed]
     for result in handed:
@@ -160,7 +169,10 @@ def wait_for(
     while True:
         settled_ids = {tx_id for tx_id, status in statuses.items() if status.state in enough}
         open_ids = {result.tx_id for result in handed} - settled_ids
-        for status in (yield from _request_statuses(nodes, sorted(open_ids))):
+        asked_s = now_s()
+        is_one_wait = state == "final" and len(open_ids) <= STATUSES_PER_REQUEST
+        prefer = prefer_to_wait(until_s - asked_s, request_timeout_s) if is_one_wait else ""
+        for status in (yield from _request_statuses(nodes, sorted(open_ids), prefer)):
             statuses[status.tx_id] = status
         states = [_record_state(result, statuses) for result in handed]
         is_there = enough.issuperset(states)
@@ -172,15 +184,23 @@ def wait_for(
             raise error
         if is_there or now_s() >= until_s:
             return states
-        yield Wait(min(pause_s, max(0.0, until_s - now_s())))
+        # The time for which the node held the request counts as the pause. A node may also answer at once.
+        next_s = min(asked_s + pause_s, until_s)
+        yield Wait(max(0.0, next_s - now_s()))
         pause_s = min(1.2 * pause_s, POLL_S_MAX)
 
 
-def _request_statuses(nodes: Nodes, tx_ids: Sequence[str]) -> Steps[list[_TransactionStatus]]:
+def prefer_to_wait(left_s: float, request_timeout_s: float) -> str:
+    """Return the ``Prefer`` header that has a node answer at finality; empty if there is too little time for that."""
+    return f"wait={HOLD_S}" if min(left_s, request_timeout_s / 2) >= HOLD_S else ""
+
+
+def _request_statuses(nodes: Nodes, tx_ids: Sequence[str], prefer: str) -> Steps[list[_TransactionStatus]]:
     promises: list[_TransactionStatus] = []
     for start in range(0, len(tx_ids), STATUSES_PER_REQUEST):
         path = f"/v1/promises?tx_ids={','.join(tx_ids[start : start + STATUSES_PER_REQUEST])}"
-        promises += parse_success(_StatusResponse, (yield from nodes.ask(Request(path))), "/v1/promises").promises
+        answer = yield from nodes.ask(Request(path, prefer=prefer))
+        promises += parse_success(_StatusResponse, answer, "/v1/promises").promises
     return promises
 
 

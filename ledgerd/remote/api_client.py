@@ -22,7 +22,7 @@ from ledgerd.client.node_requests import Request, Steps
 from ledgerd.client.outcome import SubmitResult
 from ledgerd.client.record_encoding import RECORDS_PATH
 from ledgerd.client.record_stream import RecordStream
-from ledgerd.client.submission import TIMEOUT_S
+from ledgerd.client.submission import TIMEOUT_S, prefer_to_wait
 
 TOKEN_HINTS: Final = {
     401: (
@@ -83,6 +83,13 @@ class Client(ledgerd.Client):
     def for_chain(self, name: str) -> Client:
         """Return a client for another chain of the same service on this machine."""
         return self._at(f"{self.url.rpartition('/')[0]}/{name}")
+
+    def get_when_final(self, path: str, *, left_s: float) -> Any:
+        """Return the JSON of a transaction or record, which the node may hold briefly until that is final.
+
+        left_s: the longest acceptable wait. Raises ApiFault.
+        """
+        return self._run(self._get(path, prefer=prefer_to_wait(left_s, self._timeout_s)))
 
     def for_agent(self) -> Client:
         """Return a client for the agent of this chain of a service on this machine."""

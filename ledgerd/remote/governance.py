@@ -183,12 +183,14 @@ def wait_until_final(client: Client, tx_id: str, *, timeout_s: float) -> Transac
     """Wait until a transaction's state can no longer change, or the time limit is reached; return its progress."""
     deadline = time.monotonic() + timeout_s
     while True:
-        promise = client.get(f"/v1/transactions/{tx_id}")["promise"]
+        asked_s = time.monotonic()
+        promise = client.get_when_final(f"/v1/transactions/{tx_id}", left_s=deadline - asked_s)["promise"]
         if promise["state"] in ENDED_STATES:
             return TransactionProgress(promise["state"], promise["height"])
         if time.monotonic() >= deadline:
             return TransactionProgress(promise["state"], promise["height"], describe_missing_votes(client))
-        time.sleep(POLL_S)
+        # This pauses only if the node did not hold the request.
+        time.sleep(max(0.0, asked_s + POLL_S - time.monotonic()))
 
 
 def wait_for_last_votes(client: Client, *, timeout_s: float = LAG_WAIT_S) -> None:

@@ -196,14 +196,14 @@ class AdmissionQueue:
         """Return whether there is anything to check or write."""
         return bool(self._received or self._submissions or self.checked)
 
-    def submit(self, raw: bytes) -> asyncio.Future[bool]:
+    def submit(self, raw: bytes, on_checked: Callable[[], None] | None = None) -> asyncio.Future[bool]:
         """Queue an encoded transaction of a submitter.
 
         The future is done when the transaction is on disk: True if it is new, False if it was stored before. If the
-        transaction is refused, the future raises the error.
+        transaction is refused, the future raises the error. on_checked: see ``Submission``.
         """
         future: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        submission = Submission(raw, future, steady_ms())
+        submission = Submission(raw, future, steady_ms(), on_checked)
         is_first = may_be_urgent(raw)
         if self._submitted_bytes + len(raw) > SUBMISSIONS_BYTES_MAX or (self.is_overloaded and not is_first):
             submission.fail(Overloaded("too many records are waiting to be checked", hint="Keep the records and retry"))
@@ -360,10 +360,11 @@ class AdmissionQueue:
         if isinstance(result, LedgerError):
             log_refusal("driver", "transaction refused", result)
         if isinstance(result, CheckedTransaction):
-            self.checked.append(
-                ValidTransaction(result, waiting.raw, waiting if isinstance(waiting, Submission) else None)
-            )
+            submission = waiting if isinstance(waiting, Submission) else None
+            self.checked.append(ValidTransaction(result, waiting.raw, submission))
             self._checked_bytes += result.size
+            if submission is not None and submission.on_checked is not None:
+                submission.on_checked()
         elif isinstance(waiting, ReceivedTransaction):
             self._refuse_received(waiting, result)
         elif result is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from ledger.errors import LedgerError
@@ -21,6 +22,8 @@ class Submission:
     raw: bytes
     done: asyncio.Future[bool]
     since_ms: int = 0
+    on_checked: Callable[[], None] | None = None
+    """Is called if the transaction is new and has passed all checks, before it is written."""
 
     def succeed(self, *, is_new: bool) -> None:
         """Report that the transaction is on disk, if the submitter still waits."""

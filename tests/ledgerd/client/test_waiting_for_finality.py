@@ -19,11 +19,13 @@ class Ledger:
     """A node where transaction N is final after N seconds; odd records of it do not count."""
 
     def __init__(self) -> None:
+        self.preferences: set[str] = set()
         self.network = Network({URL: self.answer})
 
     def answer(self, request: Request) -> tuple[int, Any]:
         ids = request.path.partition("tx_ids=")[2].split(",")
         assert len(ids) <= 64
+        self.preferences.add(request.prefer)
         promises = [
             {"tx_id": one, "state": "final" if int(one) <= self.network.now else "stored", "void": [1, 3]}
             for one in ids
@@ -32,7 +34,10 @@ class Ledger:
 
     def wait(self, handed: list[SubmitResult], state: str = "final", timeout_s: float | None = 600) -> list[str]:
         network = self.network
-        return network.run(wait_for(network.client_of(), handed, state, timeout_s=timeout_s, now_s=lambda: network.now))
+        nodes = network.client_of()
+        return network.run(
+            wait_for(nodes, handed, state, timeout_s=timeout_s, request_timeout_s=30, now_s=lambda: network.now)
+        )
 
 
 def test_wait_returns_a_separate_state_for_each_record() -> None:
@@ -45,6 +50,15 @@ def test_wait_returns_a_separate_state_for_each_record() -> None:
     ledger = Ledger()
     assert ledger.wait(handed) == ["final", "void", "refused", "final"]
     assert 9 <= ledger.network.now < 12
+
+
+@pytest.mark.parametrize(
+    ("state", "timeout_s", "preference"), [("final", 600, "wait=1"), ("stored", 600, ""), ("final", 0.5, "")]
+)
+def test_node_is_asked_to_hold_the_request_only_for_finality_and_within_the_timeout(state, timeout_s, preference):
+    ledger = Ledger()
+    ledger.wait([SubmitResult("stored", "5", 0)], state, timeout_s)
+    assert ledger.preferences == {preference}
 
 
 def test_final_records_are_not_polled_again() -> None:

@@ -44,5 +44,6 @@ def test_a_transaction_that_is_not_final_names_the_missing_votes(votes, peers, s
         "/v1/status": {"member_id": "a"},
         "/v1/peers": {"peers": [{"member_id": name} for name in peers]},
     }
-    progress = wait_until_final(SimpleNamespace(get=answers.get), "ab", timeout_s=0)
+    client = SimpleNamespace(get=answers.get, get_when_final=lambda path, left_s: answers[path])
+    progress = wait_until_final(client, "ab", timeout_s=0)
     assert not_final_error(progress, "ab", "then").hint.endswith(said)

@@ -289,6 +289,12 @@ class Outbox:
             query = "SELECT raw FROM outbox WHERE number = ?"
             return [db.execute(query, (number,)).fetchone()[0] for number in numbers]
 
+    def find_signed(self, tx_id: bytes) -> bytes | None:
+        """Return the signed bytes of a transaction; None if it is not in the outbox."""
+        with self.vault.read_connection() as db:
+            row = db.execute("SELECT raw FROM outbox WHERE tx_id = ?", (tx_id,)).fetchone()
+        return None if row is None else bytes(row[0])
+
     def signed_after(self, after: int, limit: int) -> list[tuple[int, bytes]]:
         """Return the number and the signed bytes of at most ``limit`` transactions with numbers above ``after``."""
         with self.vault.read_connection() as db:

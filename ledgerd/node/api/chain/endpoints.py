@@ -31,6 +31,7 @@ from ledgerd.intake.vault.void_transactions import read_setup_time
 from ledgerd.levels.tally import month_of
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.chain.waiting import wait_if_preferred
 from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.ingest.record_parsing import private_part_view
 from ledgerd.node.api.month_levels import levels_of_month
@@ -63,6 +64,7 @@ async def get_transaction(request: web.Request) -> web.Response:
     """Return a transaction as JSON, or encoded if the client accepts MessagePack."""
     node = request.app[CONTEXT].node
     tx_id = views.parse_hex(request.match_info["tx_id"], 32, "tx_id")
+    await wait_if_preferred(request, [tx_id])
     raw, transaction = views.find_transaction(node, tx_id)
     if "application/msgpack" in request.headers.get("Accept", ""):
         return web.Response(body=raw, content_type="application/msgpack")
@@ -86,6 +88,7 @@ async def get_transaction_statuses(request: web.Request) -> schemas.Promises:
             raise EncodingError("invalid transaction id", where="tx_ids", expected=expected, actual=text)
     node = context.node
     tx_ids = [*map(bytes.fromhex, ids)]
+    await wait_if_preferred(request, tx_ids)
     archived = views.archived_block_ids(node, tx_ids)
     # In a thread: each block may be in another file.
     bitmaps = await asyncio.to_thread(views.read_void_bitmaps, node.store, archived) if archived else {}
@@ -97,6 +100,7 @@ async def get_record(request: web.Request) -> schemas.Record:
     context = request.app[CONTEXT]
     is_private = context.tokens.may_see_numbers(request)
     tx_id, index = record_position(request)
+    await wait_if_preferred(request, [tx_id])
     return await record_document(context, tx_id, index, distance_km=distance_km(request), is_private=is_private)
 
 

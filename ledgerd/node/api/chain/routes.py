@@ -62,7 +62,8 @@ ROUTES: Final = (
         "Get the status of multiple transactions",
         (
             "If a transaction is not in a block and its expiry is earlier than the timestamp of the latest "
-            "final block, it will never be included."
+            "final block, it will never be included. With the header `Prefer: wait=SECONDS`, the node answers as soon "
+            "as the transactions are final, or after that time."
         ),
         parameters=[
             Parameter(

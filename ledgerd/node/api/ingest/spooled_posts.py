@@ -11,6 +11,7 @@ from aiohttp import web
 
 from ledger.errors import LedgerError
 from ledgerd.base.http.messages import Head, Reply
+from ledgerd.base.http.preferences import read_preferences
 from ledgerd.base.http.request_bodies import count_body_memory, read_any_body
 from ledgerd.intake.agent.http_api import AgentHttpApi, reply_to_post
 from ledgerd.intake.agent.inputs.intake import IntakeResult
@@ -20,8 +21,7 @@ from ledgerd.intake.cdr.platforms.base import DocumentKind
 
 def prefers_async(request: web.Request) -> bool:
     """Return whether a request has the preference ``respond-async`` of RFC 7240."""
-    preferences = ",".join(request.headers.getall("Prefer", ())).lower().split(",")
-    return any(preference.partition(";")[0].strip() == "respond-async" for preference in preferences)
+    return "respond-async" in read_preferences(request)
 
 
 async def spool_post(request: web.Request, agent: AgentHttpApi) -> web.Response:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 from aiohttp import web
@@ -25,7 +24,7 @@ from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.json_responses import compressed_json_response
 from ledgerd.base.schemas.records import FollowedRecord, FollowedRecords
 from ledgerd.intake.cdr.account_tags import account_tag
-from ledgerd.node.api.chain.streamed_responses import OPEN_STREAMS
+from ledgerd.node.api.chain.waiting import wait_for_chain
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.node.api.query_parameters import number_in
 from ledgerd.node.api.records.columns import transaction_rows
@@ -75,7 +74,8 @@ async def get_following(request: web.Request) -> web.Response:
     block = request.query.get("block", "")
     if not re.fullmatch(BLOCK_PATTERN, block):
         raise FieldError("invalid block", where="block", expected="the block of a record or page", actual=block[:80])
-    await _wait_until_final(request, first_height, number_in(request, "wait_s", 0, most=WAIT_S_MAX))
+    wait_s = number_in(request, "wait_s", 0, most=WAIT_S_MAX)
+    await wait_for_chain(request, lambda: node.engine.final.height >= first_height, wait_s)
 
     partner = request.get(VIEWED_PARTNER)
     page = Page(chain, after, account_tag(partner).hex() if partner else "")
@@ -123,24 +123,6 @@ def parse_cursor(text: str, chain: str, final_height: int) -> Cursor:
     cursor = Cursor(*map(int, numbers))
     # The genesis block has no records.
     return cursor if cursor.height else Cursor(0)
-
-
-async def _wait_until_final(request: web.Request, height: int, wait_s: int) -> None:
-    """Return once a block is final, the time is over, or the node stops. Raises Overloaded."""
-    node = request.app[CONTEXT].node
-    if node.engine.final.height >= height or not wait_s:
-        return
-    subscription = node.subscribe()
-    request.app[OPEN_STREAMS].add(subscription)
-    try:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(wait_s):
-                async for _ in subscription:
-                    if node.engine.final.height >= height:
-                        return
-    finally:
-        request.app[OPEN_STREAMS].discard(subscription)
-        subscription.close()
 
 
 class Page:

@@ -817,9 +817,9 @@ async def test_submitting_too_many_transactions_gets_a_retry_response(api, monke
     raws = [encode(sign([encode(call_record(number))])) for number in (1, 2)]
     submit = api.node.driver.submit
 
-    def submit_unless_first(raw: bytes) -> asyncio.Future[bool]:
+    def submit_unless_first(raw: bytes, on_checked: None) -> asyncio.Future[bool]:
         if raw != raws[0]:
-            return submit(raw)
+            return submit(raw, on_checked)
         refused = asyncio.get_running_loop().create_future()
         refused.set_exception(Overloaded("too much waits"))
         return refused
