@@ -28,6 +28,8 @@ from chaoslab.run import NAMES, found_network
 from chaoslab.wan_plan import Fault, Kind, conditions_at, draw_wave
 
 BASELINE_LOSS: Final = 0.005
+ROUND_TRIP_MS: Final = (80, 250)
+ROUND_TRIP_MS_MAX: Final = 2_000
 SLOW_MEMBER_MBIT_PER_S: Final = 2.0
 SLOT_MS: Final = 500
 SUBMIT_INTERVAL_S: Final = 2.0
@@ -47,6 +49,7 @@ class Options:
     minutes: float
     nodes: int
     upgrade_from: Path | None
+    round_trip_ms: tuple[float, float]
 
 
 class WanChaos:
@@ -57,7 +60,7 @@ class WanChaos:
         self._screen = screen
         self._logs = Logs()
         self._earlier = None if options.upgrade_from is None else Release(options.upgrade_from)
-        conditions = Conditions.between(options.nodes, loss=BASELINE_LOSS)
+        conditions = Conditions.between(options.nodes, round_trip_ms=options.round_trip_ms, loss=BASELINE_LOSS)
         conditions = conditions.with_limit(options.nodes - 1, SLOW_MEMBER_MBIT_PER_S)
         self._network = stack.enter_context(open_network(conditions))
         cluster = found_network(folder / "network", options.nodes, SLOT_MS, self._earlier)
@@ -70,9 +73,10 @@ class WanChaos:
 
     def run(self) -> None:
         """Play the run. Raises NotHeld if a check fails."""
+        shortest_ms, longest_ms = self._options.round_trip_ms
         self._screen.title(
-            f"{len(self.nodes)} nodes, seed {self._options.seed}: round trips of 80 to 250 ms, {BASELINE_LOSS:.1%} "
-            f"loss, and {SLOW_MEMBER_MBIT_PER_S:g} Mbit/s for {self.nodes[-1].name}"
+            f"{len(self.nodes)} nodes, seed {self._options.seed}: round trips of {shortest_ms:g} to {longest_ms:g} ms, "
+            f"{BASELINE_LOSS:.1%} loss, and {SLOW_MEMBER_MBIT_PER_S:g} Mbit/s for {self.nodes[-1].name}"
         )
         self._start_nodes()
         for sender in self._senders:
@@ -201,17 +205,27 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--minutes", type=float, default=20, help="start no wave of faults after this (default 20)")
     parser.add_argument("--nodes", type=int, default=len(NAMES), help=f"4 to {len(NAMES)} (default {len(NAMES)})")
     parser.add_argument("--upgrade-from", type=Path, metavar="DIR", help="start on the release installed in DIR")
+    parser.add_argument("--round-trip", type=float, metavar="MS", help="of all links (default: 80 to 250 ms)")
     parser.add_argument("--keep-files", action="store_true", help="keep the files even if the run succeeds")
     given = parser.parse_args(arguments)
     if not 4 <= given.nodes <= len(NAMES):
         parser.error(f"--nodes must be between 4 and {len(NAMES)}")
     if not 0 < given.minutes <= 24 * 60:
         parser.error("--minutes must be greater than 0, and at most 1440")
+    if given.round_trip is not None and not 0 <= given.round_trip <= ROUND_TRIP_MS_MAX:
+        parser.error(f"--round-trip must be between 0 and {ROUND_TRIP_MS_MAX}")
     if reason := unavailable_reason():
         print(f"Skipped: {reason}", file=sys.stderr)
         return 0
     seed = secrets.randbelow(1_000_000) if given.seed is None else given.seed
-    options = Options(seed=seed, minutes=given.minutes, nodes=given.nodes, upgrade_from=given.upgrade_from)
+    round_trip_ms = ROUND_TRIP_MS if given.round_trip is None else (given.round_trip, given.round_trip)
+    options = Options(
+        seed=seed,
+        minutes=given.minutes,
+        nodes=given.nodes,
+        upgrade_from=given.upgrade_from,
+        round_trip_ms=round_trip_ms,
+    )
     with ExitStack() as stack:
         return play(
             "chaos",
