@@ -18,6 +18,8 @@ from benchmarks.processes import cpu_s
 
 POLL_S: Final = 0.05
 """How often the validators are asked for their height. Their event stream would send all records back."""
+LONE_POLL_S: Final = 0.002
+"""The same while a single transaction is pending, whose latency is measured."""
 _CALL: Final = b'{"jsonrpc":"2.0","id":1,"method":"broadcast_tx_sync","params":{"tx":"%b"}}'
 
 
@@ -76,9 +78,9 @@ class Validators:
         """Transactions that were posted, and are not yet in a block on all validators."""
 
     async def wait_until_running(self) -> None:
-        """Wait for the first blocks. Raises RuntimeError."""
+        """Wait for the first block. Raises RuntimeError."""
         give_up_s = time.monotonic() + FINISH_S
-        while self._height < 2:
+        while self._height < 1:
             if time.monotonic() > give_up_s:
                 raise RuntimeError("CometBFT makes no blocks")
             await asyncio.sleep(0.2)
@@ -132,7 +134,7 @@ class Validators:
         progress_s = time.monotonic()
         while is_posting() or self._pending > 0:
             if await self._read_lowest_height() <= self._height:
-                await asyncio.sleep(POLL_S)
+                await asyncio.sleep(LONE_POLL_S if self._pending <= 1 else POLL_S)
             else:
                 self._height += 1
                 found = await self._get(f"{self._urls[0]}/blockchain?minHeight={self._height}&maxHeight={self._height}")

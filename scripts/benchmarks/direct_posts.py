@@ -20,7 +20,8 @@ PATH: Final = "/v1/ingest/kamailio"
 LONE_CDRS: Final = scaled(20, 2)
 PER_POST: Final = 1_000
 POSTS: Final = sized(50, 1)
-POLL_S: Final = 0.01
+QUIET_S: Final = scaled(20.0, 0.1)
+"""A node has finished its background work if it writes nothing for this long."""
 TIMEOUT_S: Final = 60.0
 
 
@@ -38,16 +39,10 @@ def run() -> list[Figure]:
         client = node.new_client(TIMEOUT_S)
         _await_final(client, _post(client, warm_up))
 
-        acknowledged_ms = []
-        final_ms = []
+        # The warm-up's writes go on in the background after it is final, and must not count for the lone CDRs.
+        _wait_until_writes_end(pid)
         before_bytes = written_bytes(pid)
-        for number, document in enumerate(lone):
-            time.sleep(rest_s(number, LONE_CDRS))
-            began_s = time.perf_counter()
-            url = _post(client, [document])
-            acknowledged_ms.append(1e3 * (time.perf_counter() - began_s))
-            _await_final(client, url)
-            final_ms.append(1e3 * (time.perf_counter() - began_s))
+        acknowledged_ms, final_ms = post_alone(client, lone)
         written_kb = (written_bytes(pid) - before_bytes) / 1e3 / LONE_CDRS
 
         before_s = tree_cpu_s(pid)
@@ -64,6 +59,29 @@ def run() -> list[Figure]:
     ]
 
 
+def post_alone(client: Client, documents: list[dict[str, str]]) -> tuple[list[float], list[float]]:
+    """Post each CDR to an idle chain; return the milliseconds until each was acknowledged, and until it was final."""
+    acknowledged_ms = []
+    final_ms = []
+    for number, document in enumerate(documents):
+        time.sleep(rest_s(number, len(documents)))
+        began_s = time.perf_counter()
+        url = _post(client, [document])
+        acknowledged_ms.append(1e3 * (time.perf_counter() - began_s))
+        _await_final(client, url)
+        final_ms.append(1e3 * (time.perf_counter() - began_s))
+    return acknowledged_ms, final_ms
+
+
+def _wait_until_writes_end(pid: int) -> None:
+    until_s = time.monotonic() + TIMEOUT_S
+    while time.monotonic() < until_s:
+        before_bytes = written_bytes(pid)
+        time.sleep(QUIET_S)
+        if written_bytes(pid) == before_bytes:
+            return
+
+
 def _post(client: Client, documents: list[dict[str, str]]) -> str:
     """Return the URL of the last record. Raises RuntimeError unless all are accepted."""
     results = client.submit(documents, path=PATH)
@@ -75,7 +93,6 @@ def _post(client: Client, documents: list[dict[str, str]]) -> str:
 
 def _await_final(client: Client, url: str) -> None:
     until_s = time.monotonic() + TIMEOUT_S
-    while client.get(url)["promise"]["state"] != "final":
+    while client.get_when_final(url, left_s=TIMEOUT_S)["promise"]["state"] != "final":
         if time.monotonic() > until_s:
             raise RuntimeError(f"{url} did not become final")
-        time.sleep(POLL_S)

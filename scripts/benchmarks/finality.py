@@ -23,7 +23,7 @@ from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.governance_payloads import DelegationPart, Delegations
-from ledger.transaction import Kind, make_transaction
+from ledger.transaction import Kind, make_transaction, tx_id_of
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
@@ -171,10 +171,10 @@ class Chain:
         founders = [Founder(name, 100, key.public_key) for name, key in zip(self.names, self.keys, strict=True)]
         return make_genesis("bench", founders, genesis_time_ms=now_ms() // 1000 * 1000, parameters=parameters)
 
-    def running(self, directory: Path) -> AbstractContextManager[Network]:
+    def running(self, directory: Path, delay_ms: float = DELAY_MS) -> AbstractContextManager[Network]:
         """Return the network of its members' nodes."""
         start_ms = self.genesis.genesis_time_ms
-        return running_network(self.genesis, self.keys, directory, start_ms=start_ms, delay_ms=DELAY_MS)
+        return running_network(self.genesis, self.keys, directory, start_ms=start_ms, delay_ms=delay_ms)
 
     async def play(self, network: Network, slots: int) -> None:
         """Let ``slots`` pass, with records at odd moments."""
@@ -183,7 +183,7 @@ class Chain:
             begin_ms = self.genesis.genesis_time_ms + self._slot * slot_ms
             for at_ms in sorted(self._random.sample(range(slot_ms), PARTS_PER_SLOT)):
                 await network.run_until(begin_ms + at_ms)
-                self._hand_in(network, self._random.randrange(len(self.keys)), Kind.RECORDS, next(self._parts))
+                self.hand_in(network, self._random.randrange(len(self.keys)), Kind.RECORDS, next(self._parts))
             await network.run_until(begin_ms + slot_ms - 1)
             self._note(network)
             # What was handed in has been answered: the loop lets go of it.
@@ -196,9 +196,10 @@ class Chain:
         for member in range(len(self.keys)):
             favourite = self.names[first + member % self._seats]
             payload = Delegations([DelegationPart(favourite, 100)])
-            self._hand_in(network, member, Kind.DELEGATE, [encode(payload)])
+            self.hand_in(network, member, Kind.DELEGATE, [encode(payload)])
 
-    def _hand_in(self, network: Network, member: int, kind: Kind, items: list[bytes]) -> None:
+    def hand_in(self, network: Network, member: int, kind: Kind, items: list[bytes]) -> bytes:
+        """Sign a transaction of a member, and submit it to that member's node; return its id."""
         created_ms = network.clock.now_ms()
         transaction = make_transaction(
             items,
@@ -210,6 +211,7 @@ class Chain:
             expires_ms=created_ms + LIFETIME_MS,
         )
         network.submit(member, encode(transaction))
+        return tx_id_of(transaction.envelope)
 
     def _note(self, network: Network) -> None:
         """Remember what the blocks of a node's branch say."""

@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from hashlib import sha256
 from itertools import chain, islice
 from pathlib import Path
@@ -52,6 +53,14 @@ SETTINGS: Final = {
     ("tx_index", "indexer"): '"null"',
 }
 """By table and key. As with our nodes, transactions are gossiped, and blocks are about a second apart."""
+IDLE_SETTINGS: Final = {
+    ("consensus", "create_empty_blocks"): "false",
+    ("consensus", "timeout_commit"): '"0s"',
+    ("consensus", "skip_timeout_commit"): "true",
+    ("consensus", "peer_gossip_sleep_duration"): '"1ms"',
+    ("p2p", "flush_throttle_timeout"): '"1ms"',
+}
+"""The changes for the lowest latency on an idle chain: a block is proposed as soon as there is a transaction."""
 MEMBER_KEYS: Final = [PrivateKey.from_seed(b"member %d" % number) for number in range(NODES)]
 
 
@@ -86,14 +95,11 @@ def measure(loads: Loads, width: int, *, is_verifying: bool) -> Measured:
         forged = loads.alone[0].forged()
         if await validators.accepts(forged) == is_verifying:
             raise RuntimeError("CometBFT's application does not verify signatures as it was told")
-        alone_s = []
-        for number, transaction in enumerate(loads.alone):
-            await asyncio.sleep(rest_s(number, len(loads.alone)))
-            alone_s.append((await validators.play([transaction], 1, 1, AGREEMENT_LOAD_S)).took_s)
+        latency_ms = await _play_alone(loads.alone, validators)
         played = await validators.play(
             loads.batched, GROUP_BATCHES, width * four_nodes.WINDOW_RECORDS, AGREEMENT_LOAD_S
         )
-        return played.records_per_s, played.cpu_us, 1000 * statistics.median(alone_s)
+        return played.records_per_s, played.cpu_us, latency_ms
 
     async def play_singles(validators: Validators) -> tuple[float, float]:
         played = await validators.play(
@@ -101,9 +107,9 @@ def measure(loads: Loads, width: int, *, is_verifying: bool) -> Measured:
         )
         return played.records_per_s, played.cpu_us
 
-    with _running_network(program, is_verifying=is_verifying) as (urls, pids):
+    with _running_network(program, SETTINGS, is_verifying=is_verifying) as (urls, pids):
         records_per_s, cpu_us, latency_ms = asyncio.run(connected(urls, pids, play_batched))
-    with _running_network(program, is_verifying=is_verifying) as (urls, pids):
+    with _running_network(program, SETTINGS, is_verifying=is_verifying) as (urls, pids):
         single_records_per_s, single_cpu_us = asyncio.run(connected(urls, pids, play_singles))
     return Measured(
         key="cometbft_verifying" if is_verifying else "cometbft",
@@ -118,14 +124,38 @@ def measure(loads: Loads, width: int, *, is_verifying: bool) -> Measured:
     )
 
 
+def measure_idle(loads: Loads, _width: int) -> Measured:
+    """Play only the lone records, with the fastest settings for them."""
+    with _running_network(built_feeder("cometbft"), SETTINGS | IDLE_SETTINGS, is_verifying=True) as (urls, pids):
+        latency_ms = asyncio.run(connected(urls, pids, partial(_play_alone, loads.alone)))
+    return Measured(
+        key="cometbft_idle",
+        system=f"CometBFT {VERSION[1:]}, tuned for latency",
+        promise="in a block on all four; only its signature checked",
+        setting="as above, with no empty blocks, no commit timeout, and gossip pauses of 1 ms",
+        latency_ms=latency_ms,
+    )
+
+
+async def _play_alone(transactions: Sequence[Transaction], validators: Validators) -> float:
+    """Return the median milliseconds until a transaction that comes alone is in a block on all validators."""
+    alone_s = []
+    for number, transaction in enumerate(transactions):
+        await asyncio.sleep(rest_s(number, len(transactions)))
+        alone_s.append((await validators.play([transaction], 1, 1, AGREEMENT_LOAD_S)).took_s)
+    return 1000 * statistics.median(alone_s)
+
+
 @contextmanager
-def _running_network(program: Path, *, is_verifying: bool) -> Iterator[tuple[list[str], list[int]]]:
+def _running_network(
+    program: Path, settings: dict[tuple[str, str], str], *, is_verifying: bool
+) -> Iterator[tuple[list[str], list[int]]]:
     """Run the validators; yield their URLs and process IDs."""
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory, ExitStack() as stack:
         testnet: list[str | Path] = [program, "testnet", "--v", str(NODES), "--o", directory]
         subprocess.run(testnet, check=True, capture_output=True, cwd=directory)
         homes = [Path(directory) / f"node{number}" for number in range(NODES)]
-        urls = _configure_network(program, homes)
+        urls = _configure_network(program, homes, settings)
         if is_verifying:
             for home in homes:
                 (home / "config/members.json").write_text(json.dumps(list(map(_encode_public_key, MEMBER_KEYS))))
@@ -138,7 +168,7 @@ def _encode_public_key(key: PrivateKey) -> str:
     return base64.b64encode(public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).decode()
 
 
-def _configure_network(program: Path, homes: Sequence[Path]) -> list[str]:
+def _configure_network(program: Path, homes: Sequence[Path], settings: dict[tuple[str, str], str]) -> list[str]:
     """Connect every validator with every other; return the URLs of their APIs."""
     genesis = json.loads((homes[0] / "config/genesis.json").read_text())
     genesis["consensus_params"]["block"]["max_bytes"] = str(BLOCK_BYTES)
@@ -155,7 +185,7 @@ def _configure_network(program: Path, homes: Sequence[Path]) -> list[str]:
             ("p2p", "laddr"): f'"tcp://127.0.0.1:{peer_port}"',
             ("p2p", "persistent_peers"): f'"{others}"',
         }
-        _configure(home / "config/config.toml", SETTINGS | addresses)
+        _configure(home / "config/config.toml", settings | addresses)
     return [f"http://127.0.0.1:{port}" for port in api_ports]
 
 

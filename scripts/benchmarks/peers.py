@@ -27,7 +27,8 @@ def run() -> list[Figure]:
                 missing[name] = str(error)
         return found
 
-    cometbft = partial(peer_cometbft.measure, peer_cometbft.sign_loads(batches))
+    loads = peer_cometbft.sign_loads(batches)
+    cometbft = partial(peer_cometbft.measure, loads)
     groups = [
         Group(
             "Several parties agree on records",
@@ -35,6 +36,7 @@ def run() -> list[Figure]:
             [
                 *peers(CometBFT=partial(cometbft, is_verifying=True)),
                 *peers(CometBFT=partial(cometbft, is_verifying=False)),
+                *peers(CometBFT=partial(peer_cometbft.measure_idle, loads)),
             ],
         ),
         Group(

@@ -17,7 +17,7 @@ from benchmarks.scale import scaled, sized_s
 from benchmarks.widening import widen
 
 AGREEMENT_LOAD_S: Final = sized_s(20.0, 0.5)
-AGREEMENT_ALONE: Final = scaled(3, 1)
+AGREEMENT_ALONE: Final = scaled(9, 1)
 """Records that come alone, at each width."""
 LEGEND: Final = """\
 Records a second: handed over many at a time, and one at a time. One alone: milliseconds until a record that comes alone
@@ -28,9 +28,10 @@ is taken. CPU time: of all processes, for each record. x 0.50: half of ours; "be
 def rest_s(number: int, count: int) -> float:
     """Return how long to wait before the next of ``count`` records that come alone.
 
-    Chains take a block a second or so. Each record comes at another moment of that second, and after a second of rest.
+    Chains take a block a second or so. Each record comes at another moment of that second, and after two seconds of
+    rest: the block that makes one of our records final takes up the next slot.
     """
-    return 1 + number / count
+    return 2 + number / count
 
 
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,8 +53,8 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
     system: str
     promise: str
     setting: str
-    records_per_s: float
-    cpu_us: float
+    records_per_s: float | None = None
+    cpu_us: float | None = None
     single_records_per_s: float | None = None
     single_cpu_us: float | None = None
     latency_ms: float | None = None
@@ -61,8 +62,8 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
 
 def measure_widest(measure: Callable[[int], Measured]) -> Measured:
     """Return a system's highest rates over the widths of its load, and the median of its latencies."""
-    results = widen(measure, lambda each: [each.records_per_s, each.single_records_per_s or 0.0])
-    batched = max(results.values(), key=lambda each: each.records_per_s)
+    results = widen(measure, lambda each: [each.records_per_s or 0.0, each.single_records_per_s or 0.0])
+    batched = max(results.values(), key=lambda each: each.records_per_s or 0.0)
     single = max(results.values(), key=lambda each: each.single_records_per_s or 0.0)
     return msgspec.structs.replace(
         batched,

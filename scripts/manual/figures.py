@@ -46,6 +46,8 @@ ROWS: Final = {
         Row("finality_slots_p99", "finality at that load, 99th percentile", "s"),
         Row("four_node_single_records_per_s", "records, one to a transaction", "a second"),
         Row("four_node_single_cores", "cores that the four nodes use for those"),
+        Row("lone_final_ms", "a lone CDR, from its post until the sender knows that it is final, median", "ms"),
+        Row("lone_final_max_ms", "the same, the slowest of 40", "ms"),
     ],
     "wan": [
         Row("wan_good_final_s", "median finality at 100 records a second", "s"),
@@ -57,6 +59,10 @@ ROWS: Final = {
         Row("finality_slots_p99_4", "finality with 4 producers, 99th percentile", "s"),
         Row("finality_slots_p99_21", "finality with 21 producers, 99th percentile", "s"),
         Row("vote_cpu_percent_21", "load of the busiest of 21 nodes", "% of a core"),
+        Row("distance_50_final_ms", "a record's finality at 50 ms one way and 0.1 records a second, median", "s", 1e-3),
+        Row("distance_125_final_ms", "the same at 125 ms and 100 records a second", "s", 1e-3),
+        Row("distance_700_final_ms", "the same at 700 ms and one record a second", "s", 1e-3),
+        Row("distance_1500_final_ms", "the same at 1,500 ms", "s", 1e-3),
     ],
     "audit": [
         Row("audit_records_per_s", "records audited on one core", "a second"),
@@ -136,6 +142,7 @@ SYSTEMS: Final = {
     "four_nodes": ("**four nodes**", "signed, validated, final on all four"),
     "cometbft_verifying": ("CometBFT, verifying P-256", "signed, in a block on all four, not validated"),
     "cometbft": ("CometBFT, verifying nothing", "in a block on all four, not validated"),
+    "cometbft_idle": ("CometBFT, tuned for latency", "signed, in a block on all four, not validated"),
     "one_node": ("**one node**", "on disk, signed, validated, final"),
     "tessera": ("Tessera", "on disk, in a signed tree, not validated"),
     "immudb": ("immudb", "on disk, provable, not validated"),
@@ -154,6 +161,7 @@ COLUMNS: Final = {
 HEADLINES: Final = {
     "four_node_records_per_s": "records that four nodes make final, in batches",
     "four_node_single_records_per_s": "the same, one to a transaction",
+    "lone_final_ms": "median time until a lone CDR is final, with four nodes on one machine",
     "wan_good_final_s": "median time until a record is final, with round trips of up to 250 ms",
     "audit_records_per_s": "records that `ledger-verify` audits on one core, 1,000 to a transaction",
     "audit_block_ms": "its time for a block with one record",
