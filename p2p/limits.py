@@ -349,8 +349,12 @@ PING_TIMEOUT_MS = 3_000
 """If it stays silent for this much longer, the connection is dead. TCP has repeated a lost packet twice by then."""
 LOSS_WINDOW_MS = 60_000
 """The share of lost packets is measured over one to two periods of this length."""
-CONNECT_TIMEOUT_MS = 3_000
-"""Timeout for TCP and TLS when dialling. After it, the kernel would repeat its first packet ever more rarely."""
+CONNECT_TIMEOUT_MS = 5_000
+"""Timeout for TCP and TLS when dialling, which take two round trips.
+
+The kernel repeats its first packet after one second and after three, so with this timeout, packets are at most two
+seconds apart. Later repetitions would be ever rarer.
+"""
 DIAL_TIMEOUT_MS = 10_000
 """Timeout for all of dialling, from the look-up of the name to the open WebSocket."""
 CLOSE_TIMEOUT_MS = 1_000
