@@ -56,7 +56,7 @@ def amount_pattern(letters: str = "") -> str:
     trailing = rf"(?:{marks}+(?:{_UNIT}{letter_after})|{_CURRENCY}|[Ee]uro|CR|ct|min|sec{letter_after})\.?"
     unit = rf"{_SPACE}*/{_SPACE}*{_LETTER}+\.?|{_SPACE}+(?i:per|pro|par|por){_SPACE}{_LETTER}+\.?"
     number = f"{number_pattern('.')}|{number_pattern(',')}"
-    return rf"^({marks}*(?:{leading})?)({number})((?:{trailing})?(?:{unit})?{marks}*)$"
+    return rf"^({marks}*(?:{leading})?)({number})((?:{trailing}|{_SPACE}*{_SIGN})?(?:{unit})?{marks}*)$"
 
 
 ABBREVIATION_POINT: Final = f"{_LETTER}[.,][0-9]"

@@ -63,7 +63,7 @@ from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.line_kinds import is_total, mentions_calls
 from ledgerd.rating.decks.deck_columns import NO_COLUMN
 from ledgerd.rating.decks.destination_names import country_codes_of
-from ledgerd.rating.decks.price_list_reader import detect_rate_unit
+from ledgerd.rating.decks.price_marks import detect_rate_unit
 
 SAMPLE_ROWS: Final = 200
 """Number of rows, spread over the table, by which columns are recognised."""

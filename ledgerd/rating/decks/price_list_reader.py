@@ -39,13 +39,12 @@ test_deck_reading.py, test_further_rates.py and test_ended_codes.py beside it.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import InputError
 from ledgerd.base.tables.amount_grammar import find_unit_letters
 from ledgerd.base.tables.amount_sql import amount_sql
-from ledgerd.base.tables.amounts import CURRENCY_SIGNS
+from ledgerd.base.tables.amounts import CURRENCY_SIGNS, find_currency
 from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.base.tables.file_reading import ColumnReading
 from ledgerd.base.tables.sql import quote_sql
@@ -84,6 +83,7 @@ from ledgerd.rating.decks.price_conditions import (
     FALLBACK_CONDITIONS,
     country_code_sql,
 )
+from ledgerd.rating.decks.price_marks import detect_rate_unit, find_usual_words, read_marks
 from ledgerd.rating.decks.row_places import describe_lines
 from ledgerd.rating.decks.row_validity import DateOptions, RowValidity
 from ledgerd.rating.decks.stated_terms import StatedTerms
@@ -101,7 +101,6 @@ TERMS_MAX: Final = 1_000
 PENCE_MIN: Final = 0.5
 """In a column named ppm, a median from this on is pence per minute, and a lower one a price per minute."""
 
-_CENT_CELL: Final = re.compile(r"[0-9.,]+ ?(?:c|ct|cts|cents?|p|pence|¢)", re.IGNORECASE)
 _FIRST_RATE: Final = re.compile(r"init(?:ial|rate|price|cost)|first|(?:price|rate)1(?![0-9])")
 """Finds the name of a rate that applies only to the minimum duration, such as "initial_rate" or "Price 1"."""
 _PPM: Final = re.compile(r"\bpp[mc]\b", re.IGNORECASE)
@@ -644,6 +643,47 @@ class PriceListReader:
             if field != "surcharge":
                 is_unreadable = f"({is_unreadable} OR {self._price_sql(field)} < 0)"
             self._refuse_cells(field, f"{is_unreadable} AND {is_rate_row}", "invalid price", "e.g. 0.0042")
+        for field in dict.fromkeys([*self.rate_fields(), *sorted(fields & self._candidates.keys())]):
+            self._check_marks(field, is_rate_row)
+
+    def _check_marks(self, field: str, is_rate_row: str) -> None:
+        """Raise InputError for a price that states another currency or unit than it is read in, or a condition."""
+        cell = self._column_sql(field)
+        # Prices that differ only in their digits have the same marks.
+        rows = self._db.execute(f"""SELECT min(rowid), arg_min({cell}, rowid), coalesce({self._currency_sql()}, ''),
+                coalesce({self._column_sql("unit")}, '') FROM price_list_text
+            WHERE regexp_matches({cell}, '[^0-9., -]') AND {self._price_sql(field)} > 0 AND {is_rate_row}
+            GROUP BY regexp_replace({cell}, '[0-9]', '', 'g'), 3, 4 ORDER BY 1""").fetchall()
+        usual_words = find_usual_words(self.cells_of(field)) if rows else ()
+        for row, text, row_currency, row_unit in rows:
+            marks = read_marks(text)
+            # If nothing else names the deck's currency, the first price that does so decides.
+            if marks.currency and not self._stated_currency():
+                self.currency_texts.append(text)
+            currency = row_currency if re.fullmatch("[A-Z]{3}", row_currency) else self._stated_currency()
+            unit = self._unit_of(field)
+            unit = unit._replace(seconds=next(filter(None, parse_durations(row_unit) or ()), unit.seconds))
+            # The user may override the unit of a whole column, but not that of some of its cells.
+            units = [unit, self._unit_in_column(field)] if self._given_unit else [unit]
+            if not marks.fits_currency(currency):
+                what = "the price is in another currency"
+                expected = currency
+            elif not any(marks.fits_unit(each, is_per_call=_is_per_call(field)) for each in units):
+                what = "the price has another unit than its column"
+                expected = "the same unit in all rows"
+            elif marks.word not in usual_words:
+                what = "invalid price"
+                expected = "e.g. 0.0042"
+            else:
+                continue
+            where = describe_lines(
+                self._db, self.sheet, row + self.sheet.head_lines + 1, column=self.column_name(field)
+            )
+            raise InputError(what, where=where, expected=expected, actual=text)
+
+    def _stated_currency(self) -> str:
+        """Return the currency that the deck names outside a column of currencies, or ``$``; empty if it names none."""
+        return next(filter(None, (find_currency(text, dollar="$") for text in self.currency_texts)), "")
 
     def _refuse_cells(self, field: str, condition: str, what: str, expected: str) -> None:
         """Raise InputError with a field's cell in the first row that meets an SQL condition."""
@@ -661,8 +701,8 @@ class PriceListReader:
         """
         in_column = self._unit_in_column(field)
         if self._given_unit is not None:
-            is_rate = "fee" not in field and field != "minimum_charge"
-            return self._given_unit if is_rate else RateUnit(60, in_column.is_in_cents or self._given_unit.is_in_cents)
+            fee_unit = RateUnit(60, in_column.is_in_cents or self._given_unit.is_in_cents)
+            return fee_unit if _is_per_call(field) else self._given_unit
         in_note = next(iter(self.stated.units), RateUnit())
         # 60 s is also the default, so it overrides a note only if the heading mentions minutes.
         column_states_time = in_column.seconds != 60 or "min" in self.column_name(field).lower()
@@ -924,6 +964,10 @@ class PriceListReader:
         return action, from_ms, f"CASE WHEN {validity.is_inbound_sql()} THEN 0 ELSE {until_ms} END"
 
 
+def _is_per_call(field: str) -> bool:
+    return "fee" in field or field == "minimum_charge"
+
+
 def _term_sql(name: str) -> str:
     """Return the SQL of a field of ``_Terms``. Lists in SQL count from 1."""
     return f"terms[{_Terms._fields.index(name) + 1}]"
@@ -932,12 +976,6 @@ def _term_sql(name: str) -> str:
 def _per_minute_sql(rate: str, unit_s: str) -> str:
     """Return the SQL of ``rate * 60 / unit_s``, rounded half up in integer arithmetic."""
     return f"CAST((CAST({rate} AS HUGEINT) * 120 + {unit_s}) // (2 * {unit_s}) AS BIGINT)"
-
-
-def detect_rate_unit(name: str, cells: Sequence[str]) -> RateUnit:
-    """Return the unit of a column's rates, as its name and its cells show it."""
-    unit = find_stated_unit(name)
-    return unit._replace(is_in_cents=True) if cells and all(map(_CENT_CELL.fullmatch, cells)) else unit
 
 
 def is_plain_number_sql(text: str) -> str:

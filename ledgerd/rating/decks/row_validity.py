@@ -12,6 +12,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.tables.cell_lookup import NO_VALUE, lookup_sql
 from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.base.tables.digit_spellings import DATES
 from ledgerd.base.tables.time_columns import (
     DAY_FIRST,
     MONTH_FIRST,
@@ -252,6 +253,7 @@ class RowValidity:
             GROUP BY ALL ORDER BY 1 LIMIT {DATES_MAX + 1}""").fetchall()
         if len(rows) > DATES_MAX:
             raise InputError("too many different dates", where=where, expected=f"at most {DATES_MAX:,}")
+        rows = [(row, text, (_with_separators(date), clock, zone)) for row, text, (date, clock, zone) in rows]
         order = self._choose_order([date for _, _, (date, _, _) in rows], where)
         times = {}
         for row, text, (date, clock, zone) in rows:
@@ -293,7 +295,7 @@ class RowValidity:
         columns = [*self._columns.get("valid_from", ())[:1], *self._columns.get("valid_to", ())]
         cells = ", ".join(["''", *(f"c{column}" for column in columns)])
         query = f"SELECT DISTINCT unnest([{cells}]) FROM price_list_text LIMIT {DATES_MAX}"
-        return [cell for (cell,) in self._db.execute(query).fetchall() if cell]
+        return [_with_separators(cell) for (cell,) in self._db.execute(query).fetchall() if cell]
 
     def describe_zone(self) -> str:
         """Return the zone of the dates, for the description of their column; empty if none is stated."""
@@ -303,6 +305,12 @@ class RowValidity:
 def is_date_or_open(cell: str) -> bool:
     """Return whether a cell has a date, or says that there is none."""
     return bool(_NO_DATE.fullmatch(cell) or read_time(cell, DAY_FIRST) or read_time(cell, MONTH_FIRST))
+
+
+def _with_separators(cell: str) -> str:
+    """Return a date such as ``28122026`` with slashes, and any other cell as it is."""
+    spelled = (spelling.rewrite(cell) for spelling in DATES if spelling.fits(cell) and not is_date_or_open(cell))
+    return next(filter(lambda date: find_date_orders([date]), spelled), cell)
 
 
 def _read_moment(date: str, clock: str, order: str) -> Moment | None:

@@ -37,6 +37,8 @@ _INTERNATIONAL: Final = re.compile(r"\(?(?:\+|00)")
 LISTED_ROWS_MAX: Final = 20
 _KEY: Final = r"[*#\x{ff0a}\x{ff03}]"
 _SERVICE_CODE: Final = rf"{_KEY}[^,;/|]*[0-9][^,;/|]*|[0-9] *#"
+_QUALIFIED_CODE: Final = r"^ *[+(]?[0-9]+[ ,;(].*\pL[.:]? +\+?[0-9]"
+"""Finds a prefix with a remark about others, as in ``5255 except 52551``. Leaving out either would change its rate."""
 _NOT_PLAIN: Final = r"[0-9].*[^0-9]|[^0-9+].*[0-9]"
 """Finds the cells that have more than the digits of one code."""
 
@@ -184,6 +186,7 @@ def remove_service_codes(db: DuckDBPyConnection, sheet: TableFile, *, column: st
         return f"regexp_matches({text}, '{_SERVICE_CODE}|\\pL')"
 
     is_affected = f"{may_be_affected} AND regexp_matches({rate}, '[0-9]') AND {is_service(code)}"
+    is_affected += f" AND NOT regexp_matches({column}, '{_QUALIFIED_CODE}')"
     rows = db.execute(f"""SELECT rowid, trim({column}) FROM price_list_text
         WHERE {is_affected} ORDER BY rowid""").fetchall()
     if not rows:

@@ -41,7 +41,20 @@ def test_groups_ranges_and_marks_are_read(cell, prefixes, tmp_path):
     assert read_cell(tmp_path, cell)[0] == set(prefixes.split())
 
 
-@pytest.mark.parametrize("cell", ["5255, 33, 81", "52-55/33/81", "5255-5256-5259", "5255.5", "525[56]", "52(55,33"])
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "5255, 33, 81",
+        "52-55/33/81",
+        "5255-5256-5259",
+        "5255.5",
+        "525[56]",
+        "52(55,33",
+        "5255 except 52551",
+        "5255 (excl. 52551)",
+        "5255, not 52551",
+    ],
+)
 def test_a_cell_of_which_only_a_part_has_a_meaning_is_refused(cell, tmp_path):
     with pytest.raises(InputError, match=r"(invalid|ambiguous) prefix"):
         read_cell(tmp_path, cell)
