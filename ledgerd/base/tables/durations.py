@@ -78,7 +78,8 @@ def parse_duration_ms(text: str, *, is_clock: bool, is_days: bool = False) -> in
     found = _CLOCK.fullmatch(_DOTTED.sub(r"\1:\2:\3", text) if text.count(".") == 2 else text)
     if found:
         days, hours, minutes, seconds, fraction, half = found.groups()
-        if hours is None and not is_clock:
+        # 12:05 AM lacks its seconds, and not its hours.
+        if hours is None and (half or not is_clock):
             return None
         hours = int(hours or 0)
         if half:

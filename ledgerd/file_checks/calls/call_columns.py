@@ -132,6 +132,7 @@ CALL_COLUMNS: Final = ColumnVocabulary(
         part_number:
         part_flag:
         last_attempt:
+        timezone:
         lrn: lrn calledlrn dstlrn destinationlrn termlrn lrnnumber routingnumber locationroutingnumber rn
         trunk: trunk trunkname trunkgroup trunkid idtrunk outtrunk carrier supplier vendor provider gateway terminator
             route dstchannel dstgwgroupid lieferant anbieter fournisseur proveedor troncal транк

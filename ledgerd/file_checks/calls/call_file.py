@@ -43,7 +43,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from datetime import date
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -61,6 +61,14 @@ from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sampl
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
 from ledgerd.file_checks.calls.combined_columns.ring_columns import RingColumn, find_ring_column
 from ledgerd.file_checks.calls.combined_columns.split_values import SplitValues
+from ledgerd.file_checks.calls.combined_columns.stated_zones import (
+    TIME_ZONE,
+    ZONE_FIELD,
+    RowZones,
+    find_bracketed_zones,
+    find_zone_column,
+    zone_in_header,
+)
 from ledgerd.file_checks.calls.full_numbers import find_completed
 from ledgerd.file_checks.calls.numbering import NumberEvidence, Numbering
 from ledgerd.file_checks.calls.platform_files import COLUMNS
@@ -127,7 +135,7 @@ class CallFile:
     ) -> None:
         """Open the file and find its columns. Raises ConfigError if it has no calls or lacks a necessary column.
 
-        as_1_9: ignore split values and ringing times, to find the identities that release 1.9 gave the rows.
+        as_1_9: ignore split values, zones and ringing times, to find the identities that release 1.9 gave the rows.
         """
         self._db = db
         self.name = name
@@ -143,6 +151,10 @@ class CallFile:
         self.own = self.switch.apply(self.own, self.sample.columns) if self.switch else self.own
 
         # Assign the columns.
+        self._has_no_zone_column = self.own.columns.get(ZONE_FIELD, "").lower() == "none"
+        if self._has_no_zone_column:
+            others = {field: name for field, name in self.own.columns.items() if field != ZONE_FIELD}
+            self.own = self.own._replace(columns=others)
         named = self._find_named_columns()
         if not self.sample.size:
             raise InputError(NO_CALLS, where=self.sheet.name, expected="rows below the header")
@@ -206,7 +218,13 @@ class CallFile:
     @property
     def differs_from_1_9(self) -> bool:
         """Return whether release 1.9 may have read other times from the file."""
-        return bool(self.subtracted_ringing) or any(column.sql != column.written_sql for column in self.sample.columns)
+        times = [self.columns[field] for field in CALL_TIMES if field in self.columns]
+        has_other_zone = any(
+            self._row_zones(column) or self._header_zone(column) != ("UTC" if is_named_utc(column) else "")
+            for column in times
+        )
+        is_rewritten = any(column.sql != column.written_sql for column in self.sample.columns)
+        return bool(self.subtracted_ringing) or has_other_zone or is_rewritten
 
     @property
     def is_from_platform(self) -> bool:
@@ -269,8 +287,35 @@ class CallFile:
     @property
     def is_zoned(self) -> bool:
         """Return whether the file says in which time zone its times are."""
-        is_named = self.uses_stated_zone or is_named_utc(self._main_time)
-        return is_named or all(moment.is_zoned for moment in self._main_time.moments())
+        rows = self._row_zones(self._main_time)
+        is_named = self.uses_stated_zone or self._header_zone(self._main_time) or (rows and rows.is_complete)
+        return bool(is_named) or all(moment.is_zoned for moment in self._main_time.moments())
+
+    def _header_zone(self, column: Column) -> str:
+        """Return the zone in the name of a column of times; empty if there is none."""
+        if self._may_guess:
+            return zone_in_header(column)
+        return "UTC" if is_named_utc(column) else ""
+
+    @cached_property
+    def zone_column(self) -> RowZones | None:
+        """The column that has each row's time zone, if there is one."""
+        if not self._may_guess or self._has_no_zone_column:
+            return None
+        if ZONE_FIELD not in self.own.columns:
+            return find_zone_column(self.sample.columns, is_given=False)
+        (given,) = self.roles.named(ZONE_FIELD)
+        zones = find_zone_column([given], is_given=True)
+        if zones is None and given.filled:
+            where = f"{self.sheet.name}, column {given.name}"
+            raise InputError("unknown time zone", where, "e.g. +02:00 or Europe/Athens", given.filled[0])
+        return zones
+
+    def _row_zones(self, column: Column) -> RowZones | None:
+        """Return the zones that the rows state for a column of times; None if they state none, or it needs none."""
+        if not self._may_guess or self._header_zone(column) or all(moment.is_zoned for moment in column.moments()):
+            return None
+        return find_bracketed_zones(column) or self.zone_column
 
     @property
     def uses_stated_zone(self) -> bool:
@@ -303,8 +348,9 @@ class CallFile:
         if column is None:
             return "CAST(NULL AS BIGINT)"
         if field not in self._time_sql:
-            zone = "UTC" if is_named_utc(column) else self.own.timezone
-            time = time_column_sql(column.sql, column.time_cells, self.sample.distinct, column.date_order, zone)
+            in_zone = partial(time_column_sql, column.sql, column.time_cells, self.sample.distinct, column.date_order)
+            zone = self._header_zone(column) or self.own.timezone
+            time = rows.time_sql(in_zone, zone) if (rows := self._row_zones(column)) else in_zone(zone)
             if self.switch and self.uses_stated_zone and not any(moment.is_zoned for moment in column.moments()):
                 # Local time plus the minutes west of Greenwich is UTC. A row without them uses the file's value.
                 west = self.sample.columns[self.sheet.names.index(ZONE_COLUMN)].sql
@@ -412,6 +458,7 @@ class CallFile:
     def guesses(self) -> Iterator[Guess]:
         """Yield the choices between plausible readings of this file."""
         yield from self._date_guesses()
+        yield from self._zone_guesses()
         yield from self._called_guesses()
         if self.talk_sources[0].column is not None:
             yield from self._talk_column_guesses()
@@ -436,6 +483,21 @@ class CallFile:
         reading = f"dates in {self.file} are read {order.replace('-', ' ')}, starting on {min(days)}"
         alternatives = tuple(Alternative(f"they start on {min(days)}", {"dates": name}) for name, days in others)
         yield Guess(DATE_ORDER, reading, alternatives, evidence, {"dates": order})
+
+    def _zone_guesses(self) -> Iterator[Guess]:
+        """Ask if a column of zones contradicts the chosen one: it may only say where the subscribers are."""
+        rows = self._row_zones(self._main_time)
+        if rows is None or rows.column is None or ZONE_FIELD in self.own.columns:
+            return
+        reading = f"times in {self.file} are read in the time zones of the column {rows.column.name}"
+        moments = self._main_time.moments()
+        zones = set(rows.zones.values())
+        chosen = self.own.timezone
+        if chosen and any(moment.utc_ms(zone) != moment.utc_ms(chosen) for zone in zones for moment in moments):
+            other = Alternative(f"they are all in {chosen}", {f"{self.name}_columns": {ZONE_FIELD: "none"}})
+            yield Guess(TIME_ZONE, reading, (other,), confirm=self.column_option(ZONE_FIELD, rows.column))
+        else:
+            yield Guess(TIME_ZONE, reading, evidence="they have no zone of their own")
 
     def _is_rival_for_called(self, column: Column) -> bool:
         """Return whether a candidate is about as likely to have the called numbers as the chosen one, and differs."""

@@ -48,7 +48,7 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.tables.column_names import split_column_name
-from ledgerd.base.tables.duration_columns import UNIT_MS, DurationFormat, find_unit_in_name
+from ledgerd.base.tables.duration_columns import DIGITS_ONLY, UNIT_MS, DurationFormat, find_unit_in_name
 from ledgerd.file_checks.calls.call_columns import QUALITY_WORDS
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import RINGING_MS_MAX, ZONE_STEP_MS, ColumnRoles
@@ -60,7 +60,9 @@ TIME_ZONE_MS_MIN: Final = 880_000
 USUAL_MEAN_MS_MIN: Final = 2_000
 USUAL_MEAN_MS_MAX: Final = 1_200_000
 """A unit is plausible if it makes the average call last between two seconds and twenty minutes."""
-UNITS_IN_USE: Final = ("seconds", "minutes", "milliseconds", "minutes:seconds", "minutes:seconds:00", "hours:minutes")
+UNITS_IN_USE: Final = (
+    "seconds", "minutes", "milliseconds", "minutes:seconds", "minutes:seconds:00", "hours:minutes", DIGITS_ONLY,
+)  # fmt: skip
 """The units that are considered without any evidence for them."""
 DISTINCT_DURATIONS_MIN: Final = 5
 """Fewer values than this are too few to show how durations vary."""

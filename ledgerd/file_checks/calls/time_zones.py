@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from ledger.texts import Setting, Text
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.file_checks.calls.combined_columns.stated_zones import TIME_ZONE
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
     from ledgerd.file_checks.verdict.choices import Choices
     from ledgerd.pairs.clock_fit import ClockOffset
 
-TIME_ZONE: Final = "time zone"
 ZONE_STEP_MS: Final = HOUR_MS // 4
 """Time zones differ by multiples of this."""
 ZONE_MS_MAX: Final = 14 * HOUR_MS

@@ -67,6 +67,7 @@ class LabelColumn(NamedTuple):
 def find_unused_labels(db: DuckDBPyConnection, file: CallFile, used: Collection[Column | None]) -> list[LabelColumn]:
     """Return such columns of a file whose rows are in ``ours_text``, those with the fewest values first."""
     known = {*used, *(column for field in _KNOWN_FIELDS for column in file.roles.named_columns(field))}
+    known.add(file.zone_column and file.zone_column.column)
     conditions = (*file.choices.where, *file.choices.inbound)
     decided = {normalize_column_name(parse_condition(text).column) for text in conditions}
     labels = []

@@ -70,7 +70,7 @@ def open_call_file(job: ImportJob, report: ImportReport, stack: ExitStack) -> Op
     choices = job.choices
     # The saved columns may settle a question that would otherwise bring in a saved filter.
     for is_second_step in (False, True):
-        is_open = bool(report.questions) or isinstance(file, ConfigError)
+        is_open = bool(report.questions) or isinstance(file, ConfigError) or _assumes_zone_column(file, choices)
         if saved is None or use == "replace" or (use == "answers" and not is_open):
             break
         wanted = with_saved_profile(job.choices, saved, None if use == "use" else asked if is_second_step else ())
@@ -91,6 +91,11 @@ def open_call_file(job: ImportJob, report: ImportReport, stack: ExitStack) -> Op
     if use != "answers" and not report.questions:
         report.source.profile = format_profile(Profile(_confirmed_choices(job, report.choices, file.export)))
     return file
+
+
+def _assumes_zone_column(file: OpenCallFile, choices: Choices) -> bool:
+    """Return whether only a column gives the times their zone, which an earlier answer may contradict."""
+    return not choices.timezone and file.export is not None and file.export.file.zone_column is not None
 
 
 def _saved_note(choices: Choices) -> str:

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from ledgerd.base.tables.column_names import split_column_name
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.digit_spellings import DATES, HHMM, HHMMSS, SHORT_DATE, DigitSpelling
+from ledgerd.base.tables.duration_columns import find_unit_in_name
 from ledgerd.file_checks.calls.column_contents import Column
 
 TIME_FIELDS: Final = frozenset({"start", "start_time", "answer", "end"})
@@ -24,45 +25,11 @@ _MINUTE_NAME: Final = re.compile(r"(?:(?:start|call|answer|duration) )?(?:mm|mi|
 _SECOND_NAME: Final = re.compile(r"(?:(?:start|call|answer|duration) )?(?:ss|secs?|seconds?)")
 _HALF_OF_DAY: Final = re.compile(r"[ap]\.?m\.?", re.IGNORECASE)
 _BELOW_60: Final = re.compile(r"[0-5]?[0-9]")
-
-
-class _Spelling(NamedTuple):
-    """Digits without separators, of which a spreadsheet may have dropped the leading zeros."""
-
-    digits: int
-    pattern: str
-    usual: str
-
-    def rewrite(self, cell: str) -> str:
-        """Return the usual spelling, or the cell if it has another."""
-        found = re.fullmatch(self.pattern, cell.zfill(self.digits) if cell.isdecimal() else cell)
-        return found.expand(self.usual) if found else cell
-
-    def fits(self, cell: str) -> bool:
-        """Return whether a cell has this spelling."""
-        return self.rewrite(cell) != cell
-
-    def apply(self, column: Column) -> Column:
-        """Return a column in the usual spelling."""
-        text = f"trim({column.sql})"
-        is_short = f"regexp_full_match({text}, '[0-9]{{1,{self.digits}}}')"
-        padded = f"CASE WHEN {is_short} THEN lpad({text}, {self.digits}, '0') ELSE {text} END"
-        sql = f"regexp_replace({padded}, '^{self.pattern}$', {quote_sql(self.usual)})"
-        return column.rewritten(sql, list(map(self.rewrite, column.cells)))
-
-
-_DAY_OR_MONTH: Final = "(0[1-9]|[12][0-9]|3[01])"
-_DATES: Final = (
-    _Spelling(8, rf"{_DAY_OR_MONTH}{_DAY_OR_MONTH}(20[0-9]{{2}})((?:[ T].*:.*)?)", r"\1/\2/\3\4"),
-    _Spelling(
-        14,
-        rf"{_DAY_OR_MONTH}{_DAY_OR_MONTH}(20[0-9]{{2}})[ T]?([0-9]{{2}})([0-9]{{2}})([0-9]{{2}})",
-        r"\1/\2/\3 \4:\5:\6",
-    ),
-)
-"""Dates that end with the year. Whether the day or the month comes first is decided as for any other date."""
-_HHMMSS: Final = _Spelling(6, r"([01][0-9]|2[0-3])([0-5][0-9])([0-5][0-9])((?:[.,][0-9]+)?Z?)", r"\1:\2:\3\4")
-_HHMM: Final = _Spelling(4, r"([01][0-9]|2[0-3])([0-5][0-9])", r"\1:\2")
+_DATE_NAME: Final = re.compile(r"date|day|datum|fecha|data|dd ?mm|mm ?dd")
+_HHMMSS_NAME: Final = re.compile(r"\bh?hmmss\b")
+_UNIT_NAME: Final = re.compile(r"(?:(?:duration|usage) )?(?:units?|uom|unit of measure|einheit)")
+_TIME_UNIT: Final = re.compile(r"ms|s|secs?|seconds?|sek|m|mins?|minutes?|h|hours?", re.IGNORECASE)
+_NUMBER: Final = re.compile(r"[0-9]+(?:[.,][0-9]{1,2})?")
 
 
 class SplitValues:
@@ -88,6 +55,7 @@ class SplitValues:
         self._join_halves_of_day()
         if duration_unit in {"", "hours"}:
             self._join_duration()
+            self._rewrite_durations()
 
     def _has_named(self, test: Callable[[Column], bool]) -> bool:
         return any(test(self._columns[place]) for place in self._times)
@@ -95,8 +63,13 @@ class SplitValues:
     def _rewrite_dates(self) -> None:
         for place in self._times - self._reserved:
             column = self._columns[place]
-            if not column.is_time and (fitting := [each for each in _DATES if column.mostly(each.fits)]):
-                self._columns[place] = fitting[0].apply(column)
+            if column.is_time:
+                continue
+            # 141030 is as good a date as a time of day, so only the name tells them apart.
+            is_named_date = _DATE_NAME.search(split_column_name(column.name)) is not None
+            fitting = (each for each in DATES if (is_named_date or each is not SHORT_DATE) and column.mostly(each.fits))
+            spelled = (_respelled(column, spelling) for spelling in fitting)
+            self._columns[place] = next((dates for dates in spelled if dates.is_time), column)
 
     def _clock_columns(self) -> dict[int, Column]:
         """Return the columns that are named like a time of day, by their index."""
@@ -117,12 +90,12 @@ class SplitValues:
         has_durations = len(clocks) > 1 or any(self._columns[at].filled for at in self._named.get("talk", ()))
         for place, column in clocks.items():
             digits = max(len(re.split("[.,]", cell)[0]) for cell in column.time_cells)
-            spelling = _HHMM if digits <= _HHMM.digits else _HHMMSS
+            spelling = HHMM if digits <= HHMM.digits else HHMMSS
             # Five digits may count the seconds since midnight, of which some would not fit.
             fits = all(map(spelling.fits, column.time_cells)) if digits == 5 else column.mostly(spelling.fits)
-            is_daytime = digits > _HHMM.digits and not column.mostly(lambda cell: cell.zfill(6).startswith("00"))
+            is_daytime = digits > HHMM.digits and not column.mostly(lambda cell: cell.zfill(6).startswith("00"))
             if fits and digits > 2 and (has_durations or is_daytime):
-                self._columns[place] = spelling.apply(column)
+                self._columns[place] = _respelled(column, spelling)
 
     def _is_part(self, place: int, name: re.Pattern[str], cell: re.Pattern[str] = _BELOW_60) -> bool:
         if not 0 <= place < len(self._columns):
@@ -160,6 +133,31 @@ class SplitValues:
             self._join([minute - 1, minute, minute + 1][not has_hours :], minute, before="" if has_hours else "0:")
             return
 
+    def _rewrite_durations(self) -> None:
+        """Spell out the durations whose format is in their column's name, or whose unit is in the next column."""
+        for place in self._named.get("talk", ()):
+            column = self._columns[place]
+            if _HHMMSS_NAME.search(split_column_name(column.name)) and column.mostly(HHMMSS.fits):
+                self._columns[place] = _respelled(column, HHMMSS)
+            elif self._has_unit_beside(place):
+                unit = self._columns[place + 1]
+                rows = zip(column.cells, unit.cells, strict=True)
+                cells = [f"{cell} {word}" if _NUMBER.fullmatch(cell) else cell for cell, word in rows]
+                text = f"trim({column.sql})"
+                # A number without its unit gets a mark that makes it unreadable.
+                joined = f"{text} || ' ' || coalesce(nullif(trim({unit.sql}), ''), '?')"
+                is_positive = f"regexp_full_match({text}, '{_NUMBER.pattern}') AND regexp_matches({text}, '[1-9]')"
+                sql = f"(CASE WHEN {is_positive} THEN {joined} ELSE {text} END)"
+                self._columns[place] = column.rewritten(sql, cells)
+                self._empty(place + 1)
+
+    def _has_unit_beside(self, place: int) -> bool:
+        column = self._columns[place]
+        if place + 1 == len(self._columns) or find_unit_in_name(column.name) or not column.mostly(_NUMBER.fullmatch):
+            return False
+        unit = self._columns[place + 1]
+        return bool(_UNIT_NAME.fullmatch(split_column_name(unit.name))) and unit.mostly(_TIME_UNIT.fullmatch)
+
     def _join(self, parts: Sequence[int], place: int, before: str = "") -> None:
         """Put the parts into one of their columns, with colons between them, and empty the others."""
         columns = [self._columns[part] for part in parts]
@@ -188,6 +186,10 @@ class SplitValues:
     def _empty(self, place: int) -> None:
         column = self._columns[place]
         self._columns[place] = column.rewritten("NULL::VARCHAR", [""] * len(column.cells))
+
+
+def _respelled(column: Column, spelling: DigitSpelling) -> Column:
+    return column.rewritten(spelling.sql(column.sql), list(map(spelling.rewrite, column.cells)))
 
 
 def _is_twelve_hour_clock(cell: str) -> bool:

@@ -17,7 +17,7 @@ from tests.virtual.machine import virtual_machine
 from tests.waiting import wait_until
 
 TALKS_S = (70, 0, 70, 95, 0)
-ROWS = 3 * len(TALKS_S)
+ROWS = 5 * len(TALKS_S)
 IN_RELEASE_1_9 = """
 import json, pathlib, sys
 sys.path[:0] = [".", "scripts"]
@@ -40,6 +40,8 @@ def exports(day, hour=9):
         "clock.csv": "Answer Date,Answer Time,Billsec",
         "ring.csv": "Start Time,End Time,Ring Time,Duration",
         "empty.csv": "Answer Time,Status,Billsec",
+        "header.csv": "Answer Time (UTC+2),Billsec",
+        "zones.csv": "Connect Time,Billsec",
     }
     files = {name: f"{header},Caller,Called,Orig IP,Term IP\n" for name, header in files.items()}
     for minute, talk_s in enumerate(TALKS_S):
@@ -48,6 +50,8 @@ def exports(day, hour=9):
             f"{start:%Y%m%d,%H%M%S},{talk_s}",
             f"{start:%F %T},{start + timedelta(seconds=12 + talk_s):%F %T},12,{12 + talk_s}",
             f"{start:%F %T},ANSWERED,{talk_s if minute != 1 else 'n/a'}",
+            f"{start:%F %T},{talk_s or 40}",
+            f"{start:%FT%T}[Europe/Athens],{talk_s or 40}",
         )
         for place, (name, own) in enumerate(zip(files, cells, strict=True)):
             files[name] += f"{own},+3319900123{place},+44207946{hour:02}{place}0,{','.join(ADDRESSES.values())}\n"

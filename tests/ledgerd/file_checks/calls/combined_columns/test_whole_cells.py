@@ -39,6 +39,8 @@ def times_of(call):
         {"Date": "%F", "Hour": "%-H", "Minute": "%-M", "Second": "%-S"},
         {"Date": "%F", "Time": "%I:%M:%S", "AM/PM": "%p"},
         {"Date": "%F", "Time": "%H%M"},
+        {"Date": "%m%d%y", "Time": "%H%M%S"},
+        {"Start": "%m%d%y %H%M%S"},
     ],
     ids=lambda columns: " ".join(columns.values()),
 )
@@ -55,6 +57,14 @@ def test_bare_dates_with_two_readings_are_asked_about(tmp_path):
     assert read(tmp_path, rows, dates="month-first")[0][0][0] == datetime(2026, 5, 11, 14, 10, 30, tzinfo=UTC)
 
 
+@pytest.mark.parametrize(("cell", "order"), [("251226", "day-first"), ("261225", "year-first")])
+def test_six_digit_dates_are_asked_about_and_read_in_the_chosen_order(cell, order, tmp_path):
+    rows = [{"Date": cell, "Time": "141030", "Billsec": 75, "Called": "+442079460001"}]
+    with ExportFile(write(tmp_path / "calls.csv", rows), Choices(timezone="UTC")) as export:
+        assert "date order" in [guess.subject for guess in export.guesses() if not guess.evidence]
+    assert read(tmp_path, rows, dates=order)[0][0][0] == datetime(2026, 12, 25, 14, 10, 30, tzinfo=UTC)
+
+
 def test_an_unreadable_time_of_day_is_not_taken_for_midnight(tmp_path):
     rows = [{"Date": "2026-12-28", "Time": 51_090 + serial, "Billsec": 75} for serial in range(4)]
     with pytest.raises(InputError, match="invalid time of day"):
@@ -64,6 +74,38 @@ def test_an_unreadable_time_of_day_is_not_taken_for_midnight(tmp_path):
 def test_minutes_and_seconds_in_two_columns_are_one_duration(tmp_path):
     rows = [{"Answer": f"{start:%F %T}", "Minutes": at, "Seconds": 9 * at} for at, start in enumerate(STARTS, 1)]
     assert [talk for _, _, talk in read(tmp_path, rows)[0]] == [69 * at for at in range(1, 7)]
+
+
+@pytest.mark.parametrize(
+    ("cells", "talk_s"),
+    [
+        ({"Duration (HHMMSS)": "000105"}, 65),
+        ({"Duration (hhmmss)": "105"}, 65),
+        ({"Duration": "2", "Unit": "min"}, 120),
+        ({"Duration": "65000", "Duration Unit": "ms"}, 65),
+        ({"Duration": "65", "Rate": "0.02", "Unit": "min"}, 65),
+    ],
+)
+def test_a_duration_has_the_format_in_its_header_or_the_unit_beside_it(cells, talk_s, tmp_path):
+    rows = [{"Answer": f"{start:%F %T}"} | cells for start in STARTS]
+    assert read(tmp_path, rows)[0] == [(start, 0, talk_s) for start in STARTS]
+
+
+def test_a_few_durations_that_may_be_hours_minutes_and_seconds_are_asked_about(tmp_path):
+    rows = [
+        {"Answer": f"{start:%F %T}", "Duration": f"000{at}15", "Called": "+442079460001"}
+        for at, start in enumerate(STARTS)
+    ]
+    with ExportFile(write(tmp_path / "calls.csv", rows), Choices(timezone="UTC")) as export:
+        assert {"duration_unit": "hhmmss"} in [
+            other.options for each in export.guesses() for other in each.alternatives
+        ]
+
+
+def test_a_time_of_day_without_seconds_is_no_duration(tmp_path):
+    rows = [{"Answer": f"{start:%F %T}", "Billsec": "0:01:15"} for start in STARTS]
+    rows[0]["Billsec"] = "1:30 PM"
+    assert read(tmp_path, rows)[0][0] == "a row with an invalid duration"
 
 
 @pytest.mark.parametrize("has_end", [False, True])
