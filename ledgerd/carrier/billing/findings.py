@@ -87,6 +87,8 @@ class Finding(NamedTuple):
     """Replaces the text of its kind, if that cannot name the cause."""
     percent_done: int | None = None
     """As in ``OpenItem``."""
+    is_size_known: bool = True
+    """False if the size of a notice is too rough a guess to be shown."""
 
 
 def question_id(*parts: object) -> str:

@@ -126,6 +126,8 @@ def make_notices(findings: Sequence[Finding], describe: Callable[[Sequence[Findi
                 notices.append(f"{item.text[0].upper()}{item.text[1:]}. {item.remedy}.")
             elif (question := group[0].question) is None:
                 notices.append(f"{item.text[0].upper()}{item.text[1:]}, {describe_worth(item)}. {item.remedy}.")
+            elif not group[0].is_size_known:
+                notices.append(question.text)
             else:
                 notices.append(f"{question.text} This concerns {item.size}, {describe_worth(item)}.")
     return notices

@@ -127,7 +127,7 @@ class CauseCollector:
         first = found.findings[0]
         items = describe_findings(self._service, found.priced, found.findings)
         item = items[0]
-        has_size = bool(item.cause)
+        has_size = bool(item.cause) and first.is_size_known
         text = item.cause or item.text
         text = _TO_MOVE_IN if _is_to_move_in(first) else text[0].upper() + text[1:]
         remedy = item.remedy

@@ -115,7 +115,7 @@ def _describe_question(
         can_confirm_permanently=question.confirm_always is not None,
         finding=KINDS[item.kind].confirmation,
         stops_closing=any(finding.stops_closing for finding in findings),
-        is_size_known=findings[0].advice is None,
+        is_size_known=findings[0].is_size_known and findings[0].advice is None,
     )
 
 

@@ -186,6 +186,19 @@ def test_a_late_start_is_a_notice_until_the_earlier_calls_are_imported(alpha):
     assert review(alpha, PERIOD, "gamma")["notices"] == []
 
 
+def test_a_first_day_of_calls_gives_no_estimate_for_the_days_before_it(tmp_path):
+    sunday_back = DAY.isoweekday() % 7
+    sunday = DAY - timedelta(sunday_back)
+    with virtual_carrier(tmp_path, kind=Carrier) as alpha:
+        alpha.add_partners(sunday - timedelta(6), cycle="week")
+        alpha.deliver(make_day(sunday_back), "file")
+        (notice,) = review(alpha, f"{sunday - timedelta(6)}..{sunday}")["notices"]
+        assert notice.endswith("If there were any, import them.")
+        causes = alpha.request("POST", "/v1/books/closing", {"last_day": str(sunday), "is_preview": True})["causes"]
+        (cause,) = [each for each in causes if "No calls from before" in each["text"]]
+        assert (cause["calls"], cause["worth"]) == (0, [])
+
+
 def test_days_before_the_terms_are_no_late_start(tmp_path):
     with virtual_carrier(tmp_path, kind=Carrier) as alpha:
         alpha.add_partners(DAY - timedelta(2))

@@ -34,6 +34,8 @@ FEED_DAYS_MIN: Final = 3
 """A feed with calls on fewer days may have been a trial, so its end stops no closing."""
 LAST_DAY_CALLS_MIN: Final = 10
 """A feed with fewer answered calls in four weeks has no call on most days."""
+EXTRAPOLATION_MAX: Final = 2
+"""A notice has no estimate if the silence is longer than this many times the span of the calls beside it."""
 _COMPARED_HOURS: Final = COMPARED_DAYS * DAY_HOURS
 _EMPTY_DAYS: Final = (
     "No calls of {days} (UTC) have arrived, although such days are usually busy. Import the calls of these days, or "
@@ -130,7 +132,7 @@ def _about_end(facts: Facts, source: str, pace: Pace, silent: range, *, stops_cl
     accept = partial(facts.router.store.sources.files.accept_quiet_hours, source)
     title = facts.title_of(source)
     end = format_minute(pace.hours.stop * HOUR_MS)
-    size = _size_at(pace, silent.stop - max(silent.start, facts.span_hours.start))
+    silent_hours = silent.stop - max(silent.start, facts.span_hours.start)
     question = Question(
         id=question_id("end", source, silent.start),
         source=source,
@@ -152,10 +154,11 @@ def _about_end(facts: Facts, source: str, pace: Pace, silent: range, *, stops_cl
         partner="",
         from_ms=from_ms,
         until_ms=silent.stop * HOUR_MS,
-        size=size,
+        size=_size_at(pace, silent_hours),
         stops_closing=stops_closing,
         question=question,
         advice=advice,
+        is_size_known=stops_closing or _can_estimate(silent_hours, len(pace.hours)),
     )
 
 
@@ -191,6 +194,7 @@ def find_missing_last_day(facts: Facts) -> Iterator[Finding]:
                 size=_size_at(pace, len(silent)),
                 stops_closing=False,
                 question=Question(question_id("last day", source, last_hour), source, text),
+                is_size_known=_can_estimate(len(silent), len(pace.hours)),
             )
 
 
@@ -216,13 +220,26 @@ def find_late_start(facts: Facts) -> Iterator[Finding]:
             f"{facts.title_of(source)}. If there were any, import them."
         )
         question = Question(question_id("start", source), source, text, summary=summary)
-        yield Finding("silent_days", "", *span_ms, _size_at(pace, len(silent)), stops_closing=False, question=question)
+        yield Finding(
+            "silent_days",
+            "",
+            *span_ms,
+            _size_at(pace, len(silent)),
+            stops_closing=False,
+            question=question,
+            is_size_known=_can_estimate(len(silent), facts.span_hours.stop - first_hour),
+        )
 
 
 def _first_hour_of_terms(facts: Facts) -> int:
     runners = list(facts.service.chains.values())
     starts_ms = (start_ms for runner in runners for start_ms, _ in runner.expected_cover.get(facts.partner, ()))
     return min(starts_ms, default=0) // HOUR_MS
+
+
+def _can_estimate(silent_hours: int, active_hours: int) -> bool:
+    """Return whether some hours of calls say enough about a silence. A first day says nothing about a month."""
+    return silent_hours <= EXTRAPOLATION_MAX * max(active_hours, DAY_HOURS)
 
 
 def _size_at(pace: Pace, hours: int) -> Size:
