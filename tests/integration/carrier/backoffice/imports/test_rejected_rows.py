@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.integration.carrier.backoffice.imports.sources_kit import HEADER, carrier, export, review
+from tests.integration.carrier.backoffice.imports.sources_kit import HEADER, carrier, export, list_sources, review
 from tests.integration.legs.kit import DAY, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
 
@@ -72,6 +72,24 @@ def test_rows_are_listed_as_a_spreadsheet_numbers_them_and_settled_by_their_corr
     load(alpha, export(CALLS[5:6]), "third.csv")
     assert listed() == []
     assert amounts(alpha) == amounts_of(CALLS)
+
+
+@pytest.mark.parametrize("is_download", [False, True])
+def test_a_file_of_corrected_rows_gets_no_warning_about_the_calls_of_its_hours(alpha, is_download):
+    rows = [damaged(call, 4, "long") if at in {3, 20} else call.row() for at, call in enumerate(CALLS)]
+    load(alpha, HEADER + "".join(rows))
+    corrected = export([CALLS[3], CALLS[20]])
+    if is_download:
+        header, *lines = csv.reader(io.StringIO(alpha.request("GET", f"{PATH}/export")))
+        for line, call in zip(lines, (CALLS[3], CALLS[20]), strict=True):
+            line[header.index("Billsec")] = call.row().split(",")[4]
+        csv.writer(text := io.StringIO()).writerows([header, *lines])
+        corrected = text.getvalue()
+    previews = [alpha.import_file(text, choices=UTC, is_preview=True) for text in (corrected, export(CALLS))]
+    assert [bool(report["already_received"]) for report in previews] == [False, True]
+    load(alpha, corrected, "corrected.csv")
+    assert [each["text"] for each in list_sources(alpha)["questions"] if each["kind"] == "parallel_sources"] == []
+    assert (review(alpha)["obstacles"], amounts(alpha)) == ([], amounts_of(CALLS))
 
 
 def test_discarding_one_file_leaves_the_rows_of_another(alpha):
