@@ -545,6 +545,13 @@ CREATE TABLE quiet_hours (
     PRIMARY KEY (source, first)
 );
 
+CREATE TABLE recent_calls (
+    total INTEGER PRIMARY KEY,
+    last_ms INTEGER,
+    file INTEGER,
+    calls BLOB
+);
+
 CREATE TABLE recorded_copy (
     key INTEGER,
     content INTEGER,

@@ -345,6 +345,16 @@ TABLES: Final = (
         undo_by="file",
     ),
     Table(
+        "recent_calls",
+        """(
+            total INTEGER PRIMARY KEY,  -- the number of calls up to the last one of this row
+            last_ms INTEGER, file INTEGER,
+            calls BLOB                  -- their times and partners, and short keyed hashes of their servers and numbers
+        )""",
+        expiry="last_ms < :ms",
+        undo_by="file",
+    ),
+    Table(
         "file_row",
         """(
             digest BLOB, file INTEGER, kind INTEGER, import_day INTEGER,

@@ -102,3 +102,13 @@ def test_a_small_share_of_pairs_is_asked_about_once_if_two_servers_report_them(a
     alpha.request("POST", f"/v1/sources/questions/{question['id']}/confirmation", {})
     send_from_core(calls[3:6])
     alpha.assert_closes_with([*calls, *calls[:6]])
+
+
+def test_a_restart_between_the_cdrs_of_two_servers_hides_no_pair(alpha):
+    calls = Traffic(7).calls(3, talk_s=90)
+    alpha.send(calls)
+    alpha.restart()
+    alpha.post_cdrs(call.cdr() | {"call_id": f"b-{call.call_id}@core.example.com"} for call in calls[:3])
+    alpha.wait_until_idle()
+    (question,) = [each for each in list_sources(alpha)["questions"] if each["kind"] == "parallel_sources"]
+    assert "have each reported 3 calls" in question["text"]
