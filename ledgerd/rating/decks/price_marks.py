@@ -51,7 +51,9 @@ class PriceMarks(NamedTuple):
     def fits_unit(self, unit: RateUnit, *, is_per_call: bool) -> bool:
         """Return whether the price may be in a unit. is_per_call: it is a fee, and not a rate."""
         fits_time = self.seconds is None if is_per_call else not self.per or self.seconds == unit.seconds
-        return fits_time and (unit.is_in_cents or not self.is_in_cents)
+        # Among pence, £1.20 is no 1.2 pence.
+        states_size = self.is_in_cents or bool(self.currency)
+        return fits_time and (self.is_in_cents == unit.is_in_cents or not states_size)
 
 
 def read_marks(cell: str) -> PriceMarks:

@@ -56,6 +56,11 @@ def test_the_unit_that_all_prices_have_applies(form, per_minute, tmp_path):
     assert read_rates(tmp_path, cells, "Rate") == [Decimal(per_minute), 0, Decimal(per_minute)]
 
 
+def test_a_price_in_pounds_is_not_read_as_pence(tmp_path):
+    with pytest.raises(InputError, match="another unit"):
+        read_rates(tmp_path, ["1.5", "2.5", "£1.20"], "Rate (pence per minute)")
+
+
 def test_the_prices_of_a_deck_without_a_stated_currency_must_agree(tmp_path):
     assert load(tmp_path, "Rate", ["0.02", "£0.03", "0.04 GBP"])[1] == "GBP"
     with pytest.raises(InputError, match="another currency"):
