@@ -30,6 +30,14 @@ NODE_PAGE = "tests/integration/operations/test_node_page.py"
 JOIN_PAGE = "tests/integration/cluster/test_join_page.py"
 PAIRS = "tests/integration/node/api/pairs/test_pairs.py"
 BILLED_ELSEWHERE = "tests/ledgerd/carrier/mediation/trunks/test_billed_elsewhere.py"
+ACCEPT_SOLE_PRODUCER = """ledgerctl() {
+    [ "$1" = doctor ] || { command ledgerctl "$@"; return; }
+    local output status=0
+    output=$(command ledgerctl "$@") || status=$?
+    echo "$output"
+    [ $status = 0 ] || [[ $status = 3 && $output = *"the only producer is voting"* && $output = *" 1 warning,"* ]]
+}"""
+"""Only one of the desk's two members has a node, of which the doctor warns. Any other finding fails the command."""
 ELSEWHERE = {
     ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
@@ -234,7 +242,8 @@ def type_block(terminal: Terminal, block: Block, pasted: str) -> str:
             together.clear()
         else:
             together.append(command)
-    printed += terminal.type("\n".join(together), stdin=pasted)
+    preamble = [ACCEPT_SOLE_PRODUCER] if "ledgerctl doctor" in block.commands else []
+    printed += terminal.type("\n".join([*preamble, *together]), stdin=pasted)
     assert "urn:ledgerd:problem" not in printed, printed
     return printed
 
