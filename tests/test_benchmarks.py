@@ -199,7 +199,7 @@ async def test_measured_frame_cost_is_in_a_plausible_range(monkeypatch: pytest.M
 
 @pytest.mark.slow
 def test_simulated_network_measures_time_to_finality(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Four real nodes, forty slots: everything handed in is final, no sooner than two ways and a slot allow."""
+    """Four real nodes, forty slots: everything handed in is final, no sooner than two round trips allow."""
     monkeypatch.setattr(traffic, "CHUNK_RECORDS", 4_500)
     path = tmp_path / "records"
     traffic._make_chunk((0, path), traffic.yesterday_ms(), traffic.RECORDS_PER_S)
@@ -214,7 +214,9 @@ def test_simulated_network_measures_time_to_finality(tmp_path: Path, monkeypatch
     assert len(seen) >= 37
     assert len(set(records)) == 1
     assert records[0] >= 37 * finality.PARTS_PER_SLOT * finality.PART_RECORDS
-    assert all(took >= 1 + 2 * finality.DELAY_MS / 1000 for took in seen.values())
+    assert min(seen.values()) >= 4 * finality.DELAY_MS / 1000
+    # An early block waits for the slot of its child.
+    assert max(seen.values()) >= 1 + 2 * finality.DELAY_MS / 1000
 
 
 def test_comparison_marks_metrics_where_another_system_is_better(capsys: pytest.CaptureFixture[str]) -> None:
