@@ -27,6 +27,7 @@ from ledger.storage.durable_files import (
 )
 from ledger.storage.segments import REPAIR
 from ledger.storage.store import FORMAT_BEFORE, FORMAT_VERSION
+from ledger.texts import Command, Text
 
 RESERVE_FILES: Final = 64
 """Writes are also refused if the disk can hold fewer than this many more files: LevelDB needs new ones to open and to
@@ -83,9 +84,9 @@ def read_format_version(path: Path) -> int:
         actual=number,
         hint="Use the newer ledgerd release that wrote this store"
         if newer
-        else (
-            "Run ledgerctl node repair, and the node will sync from its peers. Alternatively, use the older "
-            "release that wrote this store"
+        else Text(
+            "Use the older release that wrote this store",
+            Text(", or let the node sync from its peers with: ", Command("ledgerctl node repair")),
         ),
     )
 

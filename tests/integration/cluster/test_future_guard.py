@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from contextlib import closing
 
 import msgspec
@@ -46,9 +45,8 @@ def lock(node):
 
 
 def replace_store(node):
-    for path in node.place.data.iterdir():
-        if path.name not in {"vault", "archive"}:
-            shutil.rmtree(path) if path.is_dir() else path.unlink()
+    repaired = run("node", "repair", "--home", node.place.home)
+    assert repaired.returncode == 0, repaired.stderr
 
 
 def add_next_key(node):

@@ -297,7 +297,7 @@ def test_damage_found_while_reading_names_the_directory(path: Path) -> None:
     ("line", "kind", "hint"),
     [
         ("ledgerd store 4\n", StoreVersion, "Use the newer ledgerd release"),
-        ("ledgerd store 1\n", StoreVersion, "Run ledgerctl node repair"),
+        ("ledgerd store 1\n", StoreVersion, "Use the older release"),
         ("ledgerd store x\n", StoreDamaged, "Restore the data"),
         ("ledgerd store 1", StoreDamaged, "Restore the data"),
         ("ledgerd store 15", StoreDamaged, "Restore the data"),
