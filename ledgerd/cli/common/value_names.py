@@ -10,6 +10,7 @@ _OPTIONS_BY_VALUE: Final = {
     "AMOUNT": "amount",
     "COUNTRY": "country region",
     "CURRENCY": "currency their-currency",
+    "DAY": "create-data-on",
     "DIR": "agent-spool backup data folder home keys settle-folder spool vault",
     "DURATION": "keep records-retention retention scrub-interval",
     "FILE": (
