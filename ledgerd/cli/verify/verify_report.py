@@ -102,7 +102,7 @@ def _check_vote_heights(recounted: MonthResults, claimed: MonthResults) -> None:
         heights.append((f"{level.name}.adopted_height", level.adopted_height, stated.adopted_height))
     for where, expected, actual in heights:
         if actual not in {None, expected}:
-            raise InvalidProof("the report names another vote than the chain", where, str(expected), str(actual))
+            raise InvalidProof("the report names a different vote from the chain", where, str(expected), str(actual))
 
 
 def _unchecked_offline(checked: CheckedReport) -> tuple[list[Unchecked], str]:

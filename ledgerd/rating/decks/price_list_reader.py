@@ -669,7 +669,7 @@ class PriceListReader:
                 what = "the price is in another currency"
                 expected = currency
             elif not any(marks.fits_unit(each, is_per_call=_is_per_call(field)) for each in units):
-                what = "the price has another unit than its column"
+                what = "the price has a different unit from its column"
                 expected = "the same unit in all rows"
             elif marks.word not in usual_words:
                 what = "invalid price"

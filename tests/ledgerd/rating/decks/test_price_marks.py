@@ -34,10 +34,10 @@ def read_rates(folder, cells, header="Rate (EUR)"):
         ("0.012 USD", "another currency"),
         ("£0.012", "another currency"),
         ("$0.012", "another currency"),
-        ("1.2 cents", "another unit"),
-        ("1.2¢", "another unit"),
-        ("0.0002/sec", "another unit"),
-        ("0.012 per call", "another unit"),
+        ("1.2 cents", "a different unit"),
+        ("1.2¢", "a different unit"),
+        ("0.0002/sec", "a different unit"),
+        ("0.012 per call", "a different unit"),
         ("0.012 (peak)", "invalid price"),
     ],
 )
@@ -57,7 +57,7 @@ def test_the_unit_that_all_prices_have_applies(form, per_minute, tmp_path):
 
 
 def test_a_price_in_pounds_is_not_read_as_pence(tmp_path):
-    with pytest.raises(InputError, match="another unit"):
+    with pytest.raises(InputError, match="a different unit"):
         read_rates(tmp_path, ["1.5", "2.5", "£1.20"], "Rate (pence per minute)")
 
 
@@ -71,7 +71,7 @@ def test_a_fee_is_per_call_and_in_the_currency_of_its_row(tmp_path):
     header = "Currency,Rate,Connection Fee"
     assert load(tmp_path, header, ["CAD,$0.02,$0.05/call", "CAD,0.02/min,0.05 CAD"], "fee")[0] == [5_000_000] * 2
     for fee in ("0.05/min", "0.05 USD"):
-        with pytest.raises(InputError, match=r"another (unit|currency)"):
+        with pytest.raises(InputError, match=r"a different unit|another currency"):
             load(tmp_path, header, ["CAD,0.02,0.05", f"CAD,0.02,{fee}"])
 
 

@@ -396,7 +396,7 @@ async def test_last_vote_is_named_after_a_return_to_earlier_rules(chain: Chain) 
         patch.setattr(level_history.StoredVotes, "_find_other_rules", lambda *_: None)
         assert (await chain.sign_report(MONTH, "--out", chain.directory)).exit_code == 0
     status, said = await chain.verify("report", chain.directory / f"{MEMBER}-{MONTH}.json", chain.url)
-    assert (status, "names another vote" in said) == (1, True), said
+    assert (status, "names a different vote" in said) == (1, True), said
 
 
 async def test_call_is_flagged_only_by_the_levels_of_its_month(chain: Chain) -> None:
