@@ -66,6 +66,7 @@ from ledgerd.file_checks.calls.combined_columns.stated_zones import (
     ZONE_FIELD,
     RowZones,
     find_bracketed_zones,
+    find_unread_zone_column,
     find_zone_column,
     zone_in_header,
 )
@@ -487,6 +488,8 @@ class CallFile:
     def _zone_guesses(self) -> Iterator[Guess]:
         """Ask if a column of zones contradicts the chosen one: it may only say where the subscribers are."""
         rows = self._row_zones(self._main_time)
+        if rows is None:
+            yield from self._unread_zone_guesses()
         if rows is None or rows.column is None or ZONE_FIELD in self.own.columns:
             return
         reading = f"times in {self.file} are read in the time zones of the column {rows.column.name}"
@@ -498,6 +501,21 @@ class CallFile:
             yield Guess(TIME_ZONE, reading, (other,), confirm=self.column_option(ZONE_FIELD, rows.column))
         else:
             yield Guess(TIME_ZONE, reading, evidence="they have no zone of their own")
+
+    def _unread_zone_guesses(self) -> Iterator[Guess]:
+        """Ask about a column of zones that cannot be used, such as one with minutes, whose sign has two conventions."""
+        if not self._may_guess or self._has_no_zone_column or self.is_zoned:
+            return
+        zone = self.own.timezone or "UTC"
+        # Windows names a zone by its offset in winter, all year round.
+        moments = [
+            each._replace(ms=each.ms - days * DAY_MS) for each in self._main_time.moments()[:1] for days in (0, 182)
+        ]
+        offsets_s = {(each.ms - each.utc_ms(zone)) // 1000 for each in (*moments, *self._main_time.moments())}
+        if column := find_unread_zone_column(self.sample.columns, offsets_s):
+            reading = f"times in {self.file} are read in {zone}, although {column.name} says {column.filled[0]}"
+            advice = Text("if the times are in that zone, choose it by a name such as Europe/Berlin")
+            yield Guess(TIME_ZONE, reading, confirm={f"{self.name}_columns": {ZONE_FIELD: "none"}}, advice=advice)
 
     def _is_rival_for_called(self, column: Column) -> bool:
         """Return whether a candidate is about as likely to have the called numbers as the chosen one, and differs."""

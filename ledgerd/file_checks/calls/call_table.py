@@ -267,11 +267,15 @@ def _has_text_sql(column: Column) -> str:
 
 def _lacks_talk_sql(file: CallFile) -> str:
     """Return the SQL condition for an answered row that has neither a duration nor both its answer and its end."""
-    # In a file with one time for each call, failed calls have that time too.
-    has_answer = "answer_read IS NOT NULL" if {"start", "answer"} <= file.columns.keys() else "FALSE"
     begun = "start_read" if file.talk_sources[0].begun == "start" else "answer_read"
     is_unknown = f"talk_read IS NULL AND end_read - {begun} IS NULL"
-    return f"CASE WHEN {is_unknown} THEN coalesce({_says_answered_sql(file)}, {has_answer}) ELSE FALSE END"
+    column = file.talk_sources[0].column
+    if {"start", "answer"} <= file.columns.keys():
+        seems_answered = "answer_read IS NOT NULL"
+    else:
+        # Failed calls have a file's only time too, and often no duration. But a spreadsheet's #N/A is a lost value.
+        seems_answered = f"starts_with(trim({column.sql}), '#')" if column else "FALSE"
+    return f"CASE WHEN {is_unknown} THEN coalesce({_says_answered_sql(file)}, {seems_answered}, FALSE) ELSE FALSE END"
 
 
 def _may_be_answered_sql(file: CallFile) -> str:

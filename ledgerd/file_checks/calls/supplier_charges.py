@@ -16,7 +16,9 @@ from ledgerd.base.tables.amount_grammar import find_unit_letters
 from ledgerd.base.tables.amount_sql import amount_sql
 from ledgerd.base.tables.amounts import detect_decimal_separator, find_currency, read_amounts
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.sql import quote_sql
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE
+from ledgerd.rating.decks.price_marks import ColumnMarks
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
 
 if TYPE_CHECKING:
@@ -80,6 +82,7 @@ class SupplierCharges:
         self.columns = {"charge": "CAST(NULL AS BIGINT)", "billed_ms": "CAST(NULL AS BIGINT)"}
         self._places = 0
         self._scale = 1
+        self._odd_cells = list[str]()
         self._total: ChargeTotals | None = None
         if self._candidates:
             self._use_charges(self._candidates[0])
@@ -106,6 +109,13 @@ class SupplierCharges:
             f"{amount_sql(column.sql, separator=separator, letters=find_unit_letters(column.filled))}::DECIMAL(28, 8)"
         )
         self.columns["charge"] = f"CAST({value} * {sign * 10**RATE_PLACES} AS BIGINT)"
+        # Charges that differ only in their digits have the same marks.
+        shape = f"regexp_replace({column.sql}, '[1-9][0-9]*', '1', 'g')"
+        shapes = column.sample.distinct(f"CASE WHEN regexp_matches({column.sql}, '[^0-9., -]') THEN {shape} END")
+        if odd := list(filter(ColumnMarks.of(column.name, column.filled).contradicts, shapes)):
+            is_odd = f"{shape} IN ({', '.join(map(quote_sql, odd))})"
+            self._odd_cells = column.sample.distinct(f"CASE WHEN {is_odd} THEN {column.sql} END", 1)
+            self.columns["charge"] = f"CASE WHEN NOT {is_odd} THEN {self.columns['charge']} END"
 
     def check(self) -> None:
         """Create the view ``charged``, after their calls were priced with details."""
@@ -175,6 +185,9 @@ class SupplierCharges:
         if rivals := [other for other in others if other.cells != column.cells][:3]:
             alternatives = tuple(Alternative(f"they are in {c.name}", file.column_option(CHARGE, c)) for c in rivals)
             guesses.append(Guess(CHARGE, reading, alternatives, confirm=file.column_option(CHARGE, column)))
+        if self._odd_cells:
+            example = self._odd_cells[0]
+            guesses.append(Guess(CHARGE, f"{reading}, except those in another currency or unit, such as {example}"))
         if self._scale > 1:
             evidence = f"they are about {self._scale:,} times the rate deck's prices"
             guesses.append(Guess(CHARGE, f"{reading} and divided by {self._scale:,}", evidence=evidence))

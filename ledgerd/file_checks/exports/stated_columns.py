@@ -19,6 +19,7 @@ from ledgerd.file_checks.calls.supplier_charges import has_charges
 from ledgerd.intake.agent.inputs.file_summary import StatedRow, StatedSample
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.trunks.call_sides import parse_cdr
+from ledgerd.rating.decks.price_marks import ColumnMarks
 
 PREVIEWED_ROWS_MAX: Final = 20_000
 """Of a larger file, every second or further call is compared, which keeps its preview short."""
@@ -76,9 +77,10 @@ def _unit_places(name: str) -> int:
     return next((places for unit, places in _UNIT_PLACES.items() if re.search(unit, split_column_name(name))), 0)
 
 
-def _read_amount(separator: str, letters: str, places: int, cell: str) -> str:
+def _read_amount(separator: str, letters: str, places: int, marks: ColumnMarks, cell: str) -> str:
+    amount = read_amount(cell, separator, letters)
     # Some switches write what they debit as negative.
-    return "" if (amount := read_amount(cell, separator, letters)) is None else f"{abs(amount).scaleb(-places):f}"
+    return "" if amount is None or marks.contradicts(cell) else f"{abs(amount).scaleb(-places):f}"
 
 
 def _read_seconds(column: Column, cell: str) -> int | None:
@@ -110,6 +112,7 @@ class StatedSampler:
                 detect_decimal_separator(cells) if cells else ".",
                 find_unit_letters(cells),
                 _unit_places(names[field]),
+                ColumnMarks.of(names[field], cells),
             )
             for field, cells in samples.items()
         }

@@ -63,7 +63,7 @@ from ledgerd.file_checks.invoices.column_names import INVOICE_COLUMNS
 from ledgerd.file_checks.invoices.line_kinds import is_total, mentions_calls
 from ledgerd.rating.decks.deck_columns import NO_COLUMN
 from ledgerd.rating.decks.destination_names import country_codes_of
-from ledgerd.rating.decks.price_marks import detect_rate_unit
+from ledgerd.rating.decks.price_marks import ColumnMarks, detect_rate_unit
 
 SAMPLE_ROWS: Final = 200
 """Number of rows, spread over the table, by which columns are recognised."""
@@ -81,7 +81,7 @@ SUM_TOLERANCE: Final = Decimal("0.011")
 _UNIT_NAMES: Final = {
     "minutes": re.compile(r"min(?:s|ut\w*)?\b|мин|perc\b"),
     "seconds": re.compile(r"\bse[ckg](?:s|o\w*|u\w*)?\b|billsec|\bs$|сек"),
-    "hours": re.compile(r"\b(?:hours|hrs|stunden|heures|horas)\b"),
+    "hours": re.compile(r"\b(?:hours?|hrs?|std|stunden|heures|horas)\b"),
 }
 _PHONE_NUMBER: Final = re.compile(r"'?\+?[0-9() ]{1,6}(?:[ -]?[0-9]){8,14}")
 _PREFIXES: Final = re.compile(r"\+?[0-9][0-9 ,;/|+-]*")
@@ -200,15 +200,22 @@ class InvoiceColumns:
 
     def amounts(self) -> list[Decimal | None]:
         """Return the amount of each row, summed over all its terms; None where no term has a figure."""
-        columns = [self.numbers(column) for column in (self.chosen["amount"], *self.added_amounts)]
+        columns = [self.money(column) for column in (self.chosen["amount"], *self.added_amounts)]
         for column in self.deducted_amounts:
-            negated = [value and -value for value in self.numbers(column)]
+            negated = [value and -value for value in self.money(column)]
             columns.append(negated)
         amounts = []
         for row in zip(*columns, strict=True):
             figures = [value for value in row if value is not None]
             amounts.append(sum(figures, Decimal(0)) if figures else None)
         return amounts
+
+    def money(self, column: int) -> list[Decimal | None]:
+        """Return the amount or rate in each row of a column; None if a cell has none, or states another unit."""
+        marks = ColumnMarks.of(self.names[column], self._cells(column))
+        cells = (row[column] for row in self._rows)
+        numbers = zip(self.numbers(column), cells, strict=True)
+        return [None if number is None or marks.has_other_unit(cell) else number for number, cell in numbers]
 
     def amount_terms(self) -> list[AmountTerm]:
         """Return the columns that make up the amounts."""
@@ -593,11 +600,13 @@ class InvoiceColumns:
                 yield MinutesReading(column, "hours:minutes:seconds", seconds, step_s, is_certain=True)
         elif self._is_numeric(column):
             # The unit may be stated in the header, or after the first figure.
-            text = f"{name} {self._cells(column)[0].lower().lstrip('0123456789., ')}".strip()
-            stated = [unit for unit, pattern in _UNIT_NAMES.items() if pattern.search(text)][:1]
+            stated = [unit for unit, pattern in _UNIT_NAMES.items() if pattern.search(name)][:1]
+            stated = stated or list(filter(None, [_find_unit_in_cell(self._cells(column)[0])]))
             step = Decimal(1).scaleb(-max(_decimals(self._values(column)), 0))
+            own_units = [_find_unit_in_cell(cell) for cell in cells]
             for unit in stated or UNITS_S:
-                seconds = [value and value * UNITS_S[unit] for value in self.numbers(column)]
+                values = zip(self.numbers(column), own_units, strict=True)
+                seconds = [value and value * UNITS_S[own or unit] for value, own in values]
                 yield MinutesReading(column, unit, seconds, max(step * UNITS_S[unit], Decimal(1)), bool(stated))
 
     def _add_time_bands(self, readings: list[MinutesReading]) -> list[MinutesReading]:
@@ -723,6 +732,12 @@ def _is_date(cell: str) -> bool:
         and not mentions_calls(cell)
         and not country_codes_of(cell)
     )
+
+
+def _find_unit_in_cell(cell: str) -> str:
+    """Return the key of ``UNITS_S`` that follows the number in a cell; empty if there is none."""
+    word = cell.lower().lstrip("0123456789., -")
+    return next((unit for unit, pattern in _UNIT_NAMES.items() if pattern.search(word)), "") if word else ""
 
 
 def _has_words(cell: str) -> bool:

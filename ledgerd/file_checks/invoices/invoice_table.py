@@ -240,7 +240,9 @@ class InvoiceTable:
         if field == "amount":
             return self.columns.amounts()
         column = self.columns.chosen.get(field)
-        return [None] * len(self._rows) if column is None else self.columns.numbers(column)
+        if column is None:
+            return [None] * len(self._rows)
+        return self.columns.money(column) if field == "rate" else self.columns.numbers(column)
 
     def _cell(self, index: int, field: str) -> str:
         return self._cells[index][self.columns.chosen[field]] if field in self.columns.chosen else ""
@@ -319,7 +321,7 @@ class InvoiceTable:
         if not further_terms:
             return
         for column in (self.columns.chosen["amount"], *further_terms):
-            for row, cells, amount in zip(self._rows, self._cells, self.columns.numbers(column), strict=True):
+            for row, cells, amount in zip(self._rows, self._cells, self.columns.money(column), strict=True):
                 if amount is not None:
                     continue
                 cell = cells[column]

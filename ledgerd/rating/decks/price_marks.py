@@ -1,6 +1,6 @@
 """Reads what stands around the number in a price, as in ``$0.02``, ``1.2 cents`` or ``0.0002/sec``. No I/O.
 
-A column of prices has one currency and one unit. A cell that states another is refused.
+A column of prices or amounts has one currency and one unit. A cell that states another is not read.
 
 Source: docs/settle/rate-decks.md, "Columns".
 """
@@ -8,6 +8,7 @@ Source: docs/settle/rate-decks.md, "Columns".
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
@@ -19,6 +20,10 @@ _PER: Final = re.compile(r"/|\b(?:per|pro|par|por)\b", re.IGNORECASE)
 _MINUTE: Final = re.compile(r"m|mn|min\w*|мин\w*|dk|perc", re.IGNORECASE)
 _CENTS: Final = re.compile(r"\b(?:c|cts?|cents?|p|pence)\b|¢", re.IGNORECASE)
 _CURRENCY_WORDS: Final = {"euro": "EUR", "euros": "EUR", "pounds": "GBP", "dollar": "$", "dollars": "$"}
+_NEUTRAL_WORDS: Final = frozenset(
+    {"cr", "dr", "net", "due", "fr", "sfr", "kr", "zł", "kč", "lei", "ft", "rs", "rp", "rm"}
+)
+"""Signs and local names of currencies, which an invoice may write only beside its total."""
 _WITHOUT_DOLLAR_SIGN: Final = frozenset({"EUR", "GBP", "CHF"})
 """A bare ``$`` may stand for any dollar or peso, but not for these."""
 
@@ -98,3 +103,31 @@ def find_usual_words(cells: Sequence[str]) -> Collection[str]:
     """Return the words that most prices of a column have, and that therefore tell none of them apart."""
     words = [mark.word for mark in _marks_of_prices(cells)]
     return {"", *(word for word in set(words) if 2 * words.count(word) > len(words))}
+
+
+class ColumnMarks(NamedTuple):
+    """What the name and most cells of a column of amounts say about its numbers."""
+
+    unit: RateUnit
+    currency: str
+    """Empty if they name none."""
+    words: Collection[str]
+
+    @classmethod
+    def of(cls, name: str, cells: Sequence[str]) -> ColumnMarks:
+        """Return the marks of a column."""
+        currencies = Counter(marks.currency for marks in _marks_of_prices(cells) if marks.currency)
+        currency = find_currency(name, dollar="$") or max(currencies, key=currencies.__getitem__, default="")
+        return cls(detect_rate_unit(name, cells), currency, {*find_usual_words(cells), *_NEUTRAL_WORDS})
+
+    def has_other_unit(self, cell: str) -> bool:
+        """Return whether a cell's number is not in the column's unit, as with ``12 cents`` or ``1.2 mio``."""
+        marks = read_marks(cell)
+        is_in_other_cents = marks.is_in_cents and not self.unit.is_in_cents
+        is_for_other_time = marks.seconds not in {None, self.unit.seconds}
+        has_other_word = marks.word not in self.words
+        return bool(re.search("[1-9]", cell)) and (is_in_other_cents or is_for_other_time or has_other_word)
+
+    def contradicts(self, cell: str) -> bool:
+        """Return whether a cell has another unit or currency."""
+        return self.has_other_unit(cell) or not read_marks(cell).fits_currency(self.currency)

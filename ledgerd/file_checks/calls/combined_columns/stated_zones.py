@@ -6,7 +6,7 @@ Source: docs/settle/call-files.md, "Times and durations".
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from ledgerd.base.tables.column_names import split_column_name
@@ -27,6 +27,10 @@ _ZONE_NAME: Final = re.compile(
     rf"{_OF_CALL}(?:(?:time)?zone|tz|offset)(?: name| id)?|zeitzone|fuseau horaire|zona horaria|{_OFFSET_NAME.pattern}"
 )
 """A name such as ``Caller Time Zone`` says where a party is, and not how the times are written."""
+_CERTAIN_NAME: Final = re.compile(
+    rf"{_OF_CALL}(?:time ?zone|tz|(?:utc|gmt|tz|time ?zone) ?offset)(?: name| id| (?:in )?(?:min\w*|sec\w*))?"
+)
+"""Unlike ``Zone`` or ``Offset``, these names can mean nothing else."""
 _ZONE_CELL: Final = re.compile(r"[\w/+-]+|(?:UTC|GMT)? ?[-+\u2212] ?[0-9]{1,2}(?::?[0-9]{2})?|[A-Za-z ]+ Time")
 """Windows writes ``(UTC+01:00) Berlin`` even in summer, so an offset counts only if it is the whole cell."""
 _BARE_HOURS: Final = re.compile(r"[-+]?[0-9]{1,2}(?::[0-9]{2})?")
@@ -88,6 +92,30 @@ def find_zone_column(columns: Iterable[Column], *, is_given: bool) -> RowZones |
             sql = f"CASE WHEN trim({column.sql}) NOT IN ({empty}) THEN {column.sql} END"
             return RowZones(sql, zones, is_complete=len(column.filled) == len(column.cells), column=column)
     return None
+
+
+def find_unread_zone_column(columns: Iterable[Column], offsets_s: Collection[int]) -> Column | None:
+    """Return a column of zones that ``find_zone_column`` does not understand, unless it agrees with some offsets.
+
+    offsets_s: those from UTC that the chosen zone has during the calls, in summer and winter.
+    """
+    for column in columns:
+        if _CERTAIN_NAME.fullmatch(split_column_name(column.name)):
+            texts = {cell.strip() for cell in column.filled if not is_no_value(cell.strip())}
+            if not all(_may_have_offset(text, offsets_s) for text in texts):
+                return column
+    return None
+
+
+def _may_have_offset(text: str, offsets_s: Collection[int]) -> bool:
+    """Return whether a cell such as ``-120`` or ``(UTC+01:00) Berlin`` may stand for one of some offsets from UTC."""
+    if re.fullmatch("[-+]?[0-9]{1,5}", text):
+        return any(abs(int(text)) * unit_s == abs(offset_s) for offset_s in offsets_s for unit_s in (1, 60, 3_600))
+    stated = re.match(r"\((?:UTC|GMT)(?:([-+])([0-9]{2}):([0-9]{2}))?\)", text)
+    if stated is None:
+        return False
+    sign, hours, minutes = stated.groups("0")
+    return (int(hours) * 3_600 + int(minutes) * 60) * (-1 if sign == "-" else 1) in offsets_s
 
 
 def find_bracketed_zones(column: Column) -> RowZones | None:

@@ -93,3 +93,26 @@ def test_a_named_column_without_zones_is_refused(tmp_path):
     rows = [{"Answer": local(start, 0), "Region": "North"} for start in STARTS]
     with pytest.raises(InputError, match="unknown time zone"):
         starts_of(tmp_path, rows, columns={"timezone": "Region"})
+
+
+@pytest.mark.parametrize(
+    ("name", "cell", "is_settled_by_zone"),
+    [
+        ("UTC Offset (min)", "120", True),
+        ("timezoneOffset", "-120", True),
+        ("tz_offset_seconds", "7200", True),
+        ("Time Zone", "(UTC+02:00) Athens, Bucharest", True),
+        ("Time Zone", "GTB Standard Time", False),
+    ],
+)
+def test_a_column_of_zones_that_cannot_be_used_is_asked_about(name, cell, is_settled_by_zone, tmp_path):
+    rows = [{"Answer": local(start, 2), name: cell, "Called": "+442079460001", "Billsec": 75} for start in STARTS]
+    path = write(tmp_path / "calls.csv", rows)
+
+    def questions(**choices):
+        with ExportFile(path, Choices(**choices)) as export:
+            return [guess for guess in export.guesses() if name in guess.reading and not guess.evidence]
+
+    (question,) = questions(timezone="UTC")
+    assert questions(timezone="UTC", **question.confirm) == []
+    assert (questions(timezone="Europe/Athens") == []) == is_settled_by_zone

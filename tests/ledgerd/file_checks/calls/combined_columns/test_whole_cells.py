@@ -122,6 +122,13 @@ def test_an_answered_row_without_a_duration_takes_it_from_its_times_or_is_reject
     assert calls[5][2] == 0
 
 
+def test_without_a_status_only_a_lost_duration_is_rejected(tmp_path):
+    cells = ["75", "80", "85", "", "-", "#N/A"]
+    rows = [{"Start": f"{start:%F %T}", "Billsec": cell} for start, cell in zip(STARTS, cells, strict=True)]
+    talks = [call if isinstance(call, str) else call[2] for call in read(tmp_path, rows)[0]]
+    assert talks == [75, 80, 85, 0, 0, "a row that is answered, but has no duration"]
+
+
 @pytest.mark.parametrize(
     ("column", "form"), [("Answer", "%F %T"), ("Answer", "%d.%m.%Y %T"), ("Billsec", "75"), ("Billsec", "0:01:15")]
 )
