@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Final, NamedTuple
 
+import msgspec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
@@ -38,7 +39,7 @@ _IS_ROUNDED: Final = 2
 _HAS_NUMBER: Final = 4
 
 
-class LinkHalf(NamedTuple):
+class LinkHalf(msgspec.Struct, frozen=True, gc=False):
     """What a record tells the member at one end of its call."""
 
     call_key: int
@@ -120,20 +121,23 @@ def make_filler(filler_key: bytes, name: bytes, start: int) -> bytes:
 
 def read_halves(key: bytes, names: Sequence[bytes], links: Sequence[bytes], start: int) -> list[tuple[int, LinkHalf]]:
     """Return the index and the contents of each link whose half at ``start`` was made with ``key``."""
-    mask_of = hmac_function(key, b"half")
-    contents_start = start + TAG_BYTES
-    end = start + HALF_BYTES
+    masks = list(map(hmac_function(key, b"half"), names))
+    matching = (
+        index
+        for index, (mask, link) in enumerate(zip(masks, links, strict=True))
+        if link.startswith(mask[:TAG_BYTES], start)
+    )
     halves = []
-    for index, (mask, link) in enumerate(zip(map(mask_of, names), links, strict=True)):
-        if mask[:TAG_BYTES] == link[start:contents_start]:
-            contents = int.from_bytes(mask[TAG_BYTES:HALF_BYTES]) ^ int.from_bytes(link[contents_start:end])
-            call_key, delay_ms, flags, number_key = _CONTENTS.unpack(contents.to_bytes(_CONTENTS.size))
-            half = LinkHalf(
-                call_key,
-                None if delay_ms == _NO_DELAY else delay_ms,
-                bool(flags & _HAS_HOLD),
-                bool(flags & _IS_ROUNDED),
-                number_key if flags & _HAS_NUMBER else None,
-            )
-            halves.append((index, half))
+    for index in matching:
+        # The two tags cancel out, which leaves the contents.
+        contents = int.from_bytes(masks[index][:HALF_BYTES]) ^ int.from_bytes(links[index][start : start + HALF_BYTES])
+        call_key, delay_ms, flags, number_key = _CONTENTS.unpack(contents.to_bytes(_CONTENTS.size))
+        half = LinkHalf(
+            call_key,
+            None if delay_ms == _NO_DELAY else delay_ms,
+            flags & _HAS_HOLD != 0,
+            flags & _IS_ROUNDED != 0,
+            number_key if flags & _HAS_NUMBER else None,
+        )
+        halves.append((index, half))
     return halves
