@@ -56,7 +56,7 @@ class LongPartitions:
             self._wait(
                 f"{url} on {node.name} reaches the chain", lambda url=url: self._is_final(node, url), busy=others[0]
             )
-        return f"{node.name} was cut off for {lasts_ms // HOUR_MS} hours, and its {CALLS} calls were signed again"
+        return f"{node.name} was cut off for {lasts_ms // HOUR_MS} hours, and its {CALLS} calls reached the chain"
 
     def _post(self, node: Machine) -> str:
         """Return the URL of a new call's record."""
@@ -72,9 +72,10 @@ class LongPartitions:
         return f"/v1/records/{result.tx_id}/{result.index}"
 
     def _is_final(self, node: Machine, url: str) -> bool:
-        if (new_url := node.client.get(url).get("replaced_by")) is None:
-            return False
-        record = node.client.get(new_url)
+        # A producer may seal a call while it is cut off. If the others were idle, they build on that block later.
+        record = node.client.get(url)
+        if new_url := record.get("replaced_by"):
+            record = node.client.get(new_url)
         if record["promise"]["state"] != "final":
             return False
         self.promised.setdefault(record["tx_id"], []).append(bytes.fromhex(record["record_key"]))

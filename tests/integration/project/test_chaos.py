@@ -42,5 +42,5 @@ def test_a_network_outlasts_a_wave_of_faults(tmp_path: Path, capsys: pytest.Capt
         chaos.links.close()
     said = capsys.readouterr().out
     assert said.count("with every acknowledged record exactly once") == 4
-    assert "its 3 calls were signed again" in said
+    assert "its 3 calls reached the chain" in said
     assert "ledger-verify, disk of alpha: OK" in said
