@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull
+from ledger.storage.durable_files import is_directory, is_present
 from ledger.storage.store import VerifiedPortion
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
@@ -92,7 +93,7 @@ def _check_data_directory(copy: Path, kind: str, coverage: Coverage) -> None:
     """Check the backup of one node or agent, which has no configuration to say what it must contain."""
     if kind == "node":
         check_blocks(copy, coverage, is_required=False)
-    has_vault = (copy / "vault").is_dir()
+    has_vault = is_directory(copy / "vault")
     coverage.skip(f"The keys{' and' if has_vault else ', vault and'} configuration, which are not in {copy}")
 
 
@@ -163,7 +164,7 @@ def _checks_of_stores(root: Path, coverage: Coverage, show: ShowProgress) -> Che
     # A store or spool whose FORMAT file is damaged was copied as plain files.
     checks |= {path.with_name("FORMAT"): partial(_check_spool_format, path.parent) for path in root.rglob("cursor")}
     for database in filter(Path.is_dir, root.rglob("db")):
-        is_store = (database / "CURRENT").exists() or (database.parent / "segments").is_dir()
+        is_store = is_present(database / "CURRENT") or is_directory(database.parent / "segments")
         if is_store and not database.is_relative_to(database.parents[2] / DAMAGED_STORE):
             checks[database.parent] = partial(_check_store, database.parent, coverage, show)
     return checks
@@ -174,9 +175,9 @@ def _checks_of_settings(carrier: Carrier) -> Checks:
     tables = [*carrier.profiles_path.glob("*.toml")]
     documents = [carrier.exchange_rates, carrier.metered_energy, carrier.path / WORKERS_FILE]
     checks: Checks = {path: partial(read_toml, path) for path in tables}
-    checks |= {path: partial(_check_json, path) for path in documents if path.exists()}
+    checks |= {path: partial(_check_json, path) for path in documents if is_present(path)}
     checks |= {chain.settings_file: partial(check_config, chain.settings_file) for chain in carrier.stored_chains()}
-    if carrier.platform_token.exists():
+    if is_present(carrier.platform_token):
         checks[carrier.platform_token] = partial(read_token, carrier.platform_token)
     return checks
 
@@ -195,7 +196,7 @@ def _vaults_of(carrier: Carrier) -> dict[Path, Path]:
 
 
 def _check_spool_format(spool: Path) -> None:
-    if (spool / "id").exists() and kind_of(spool) != "agent":
+    if is_present(spool / "id") and kind_of(spool) != "agent":
         raise StoreDamaged("the file is missing or damaged")
 
 
@@ -211,7 +212,7 @@ def _check_sqlite(path: Path) -> None:
 
 def _check_vault(database: Path, secret_file: Path | None, show: ShowProgress) -> None:
     # A program would take either for a new vault, and start without the private fields.
-    if not any(path.stat().st_size for path in database.parent.glob(f"{database.name}*")) or not database.exists():
+    if not any(path.stat().st_size for path in database.parent.glob(f"{database.name}*")) or not is_present(database):
         raise StoreDamaged("the vault is missing or empty")
     _check_sqlite(database)
     if secret_file is None:

@@ -24,6 +24,7 @@ from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
 from ledger.state.state import State
 from ledger.state.transition import block_time_ms
+from ledger.storage.durable_files import is_directory, is_present
 from ledger.storage.leveldb import LevelStore
 from ledgerd.audit.archive.archive_file import ARCHIVE_SUFFIX, HEIGHTS_PER_FILE
 from ledgerd.audit.unchecked import Unchecked
@@ -108,7 +109,7 @@ def checks_of_contents(carrier: Carrier, original: Path, coverage: Coverage) -> 
         # A snapshot has that file itself.
         noted = coverage.noted_manifests.get(original.resolve(), read_noted_manifest(carrier.path / ROUTER_COPIES))
         checks[carrier.spool / "vault"] = partial(_check_manifests, carrier, noted)
-    has_settings = carrier.agent_config.exists() and carrier.agent_config.stat().st_size
+    has_settings = is_present(carrier.agent_config) and carrier.agent_config.stat().st_size
     if not has_settings and any(carrier.spool.glob("watch/*")):
         coverage.absent.append(carrier.agent_config)
         coverage.skip(f"{carrier.agent_config}, which is missing or empty although sources have been read")
@@ -124,7 +125,7 @@ def checks_of_contents(carrier: Carrier, original: Path, coverage: Coverage) -> 
             checks[carrier.path / BOOKS_LOG_FILE] = partial(_check_anchored_books, chain)
         elif not (chain.is_closed or chain.has_moved):
             checks[chain.spool] = partial(check_spool, chain.spool, chain.data / "vault", chain.member_secret)
-        if (chain.data / "db").is_dir() and not (chain.settlement / SETTLEMENT_DATABASE).exists():
+        if is_directory(chain.data / "db") and not is_present(chain.settlement / SETTLEMENT_DATABASE):
             coverage.skip(f"{chain.settlement / SETTLEMENT_DATABASE}, which is missing and has to be rebuilt")
     return checks
 
@@ -132,7 +133,7 @@ def checks_of_contents(carrier: Carrier, original: Path, coverage: Coverage) -> 
 def check_blocks(data: Path, coverage: Coverage, *, is_required: bool) -> None:
     """Raise StoreDamaged if a node's directory lacks its store. is_required: even with ``--no-chain``."""
     # Not the directory, which another check's attempt to open the store leaves behind.
-    if (data / "db" / "CURRENT").exists():
+    if is_present(data / "db" / "CURRENT"):
         return
     if coverage.with_chain or is_required:
         raise StoreDamaged("the chain's blocks are missing")
@@ -204,7 +205,7 @@ def _check_manifests(carrier: Carrier, noted: int) -> None:
 
 def _note_link_keys(chain: Chain, state: State, coverage: Coverage) -> None:
     has_agreement = any(chain.carrier.name in pair for pair in state.entries_of("agreement"))
-    if has_agreement and not (chain.links.exists() and chain.links.stat().st_size):
+    if has_agreement and not (is_present(chain.links) and chain.links.stat().st_size):
         coverage.absent.append(chain.links)
         coverage.skip(f"{chain.links}, which is missing or empty although the chain has an agreement")
 
@@ -226,7 +227,7 @@ def _check_chain(chain: Chain, coverage: Coverage) -> None:
     read_height = head_height = 0
     # A store or a database that is missing or cannot be opened has been dealt with by another check.
     with suppress(LedgerError):
-        if (database := chain.settlement / SETTLEMENT_DATABASE).exists():
+        if is_present(database := chain.settlement / SETTLEMENT_DATABASE):
             with closing(open_for_reading(chain.data)) as store, open_read_only(database) as tables:
                 final = read_final_point(store)
                 head_height = (0 if final is None else final.height) + len(read_unfinal_ids(store))
@@ -240,8 +241,8 @@ def _check_chain(chain: Chain, coverage: Coverage) -> None:
 
 def check_spool(spool: Path, vault_directory: Path, secret: Path | None) -> None:
     """Raise StoreDamaged if a spool is missing, or if its vault lacks CDRs that the spool has passed on."""
-    cursor = read_cursor(spool) if spool.is_dir() else None
-    if cursor is None and not (spool / "FORMAT").exists():
+    cursor = read_cursor(spool) if is_directory(spool) else None
+    if cursor is None and not is_present(spool / "FORMAT"):
         raise StoreDamaged("the spool is missing")
     _check_no_lost_vault(spool)
     is_behind = False
@@ -274,7 +275,7 @@ def _check_own_vault(chain: Chain) -> None:
 def _has_vault(directory: Path) -> bool:
     """Return whether a vault can be opened without creating it, which would hide its loss from the other checks."""
     database = directory / "vault.sqlite"
-    return database.exists() and database.stat().st_size > 0
+    return is_present(database) and database.stat().st_size > 0
 
 
 def _check_no_lost_vault(spool: Path) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import LedgerError, StoreDamaged
+from ledger.storage.durable_files import is_directory
 from ledger.storage.leveldb_log_repair import has_zeroed_page
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
@@ -97,7 +98,7 @@ def _find_lost_writes(snapshot: VolumeSnapshot, view: Path, coverage: Coverage) 
         except StoreDamaged as error:
             yield f"{error.where}: {error.summary()}"
     for node in (view / folder for folder in snapshot.folders_with("FORMAT")):
-        if not (node / "db").is_dir():
+        if not is_directory(node / "db"):
             continue
         if has_zeroed_page(node / "db"):
             yield f"{node / 'db'}: the log has a page of zeros: it is damaged, or the power failed"

@@ -52,7 +52,7 @@ def yields_to_node(option: Path | None = None) -> bool:
 def explain_closed_home(option: Path | None = None) -> str:
     """Return advice if this user may not enter the named directory, or else the packaged one; otherwise nothing."""
     home = new_home_path(option) if option or os.environ.get(HOME_VARIABLE) else PACKAGED_HOME
-    if not os.path.isdir(home) or os.access(home, os.X_OK, effective_ids=True):  # noqa: PTH112 - Path.is_dir may raise
+    if not home.is_dir() or os.access(home, os.X_OK, effective_ids=True):
         return ""
     return f"{home} belongs to {name_of_user(home.stat().st_uid)}. To use it, run this command as root or as that user"
 
@@ -77,17 +77,17 @@ def is_in_use(option: Path | None = None) -> bool:
 
 def is_initialised(home: Path) -> bool:
     """Return whether ``ledgerctl init`` has completed in a directory that this user can read."""
-    return os.path.isfile(home / SETTINGS_FILE)  # noqa: PTH113 - Path.is_file raises without permission
+    return (home / SETTINGS_FILE).is_file()
 
 
 def is_standby(home: Path) -> bool:
     """Return whether a directory is that of a standby which has not been promoted."""
-    return os.path.isfile(home / PRIMARY_LINK_FILE)  # noqa: PTH113 - Path.is_file raises without permission
+    return (home / PRIMARY_LINK_FILE).is_file()
 
 
 def is_worker(home: Path) -> bool:
     """Return whether a directory is that of a worker."""
-    return os.path.isfile(home / SERVICE_LINK_FILE)  # noqa: PTH113 - Path.is_file raises without permission
+    return (home / SERVICE_LINK_FILE).is_file()
 
 
 def node_home_path(option: Path | None = None) -> Path:

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from ledger.errors import ArchiveUnavailable, LedgerError, StoreDamaged, StoreError, StoreLocked
 from ledger.storage.data_directory import copy_for_audit
+from ledger.storage.durable_files import is_directory, is_present
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.leveldb_handle import find_damage_by_repair
 from ledger.storage.store import Store
@@ -143,7 +144,7 @@ class DirectorySource(ChainSource):
     def open(self, chain_id: bytes) -> None:
         """Open the copy, and read every row once, so that damage is found before any block is checked."""
         with self._with_user_errors():
-            if not (self._copy / "FORMAT").exists():
+            if not is_present(self._copy / "FORMAT"):
                 raise StoreDamaged("the file is missing", where=str(self._copy / "FORMAT"))
             store = LevelStore(self._copy, create=False, reserve_bytes=0, bodies_from=self._path)
             self.lost_transactions = store.count_unfinished_bodies()
@@ -217,7 +218,7 @@ class DirectorySource(ChainSource):
 def find_store(path: Path) -> Path:
     """Return the directory of the store: ``path`` itself, or the only folder in it that contains a store."""
     try:
-        stores = [folder for folder in (path, *sorted(path.iterdir())) if (folder / "db").is_dir()]
+        stores = [folder for folder in (path, *sorted(path.iterdir())) if is_directory(folder / "db")]
     except OSError as error:
         raise StoreError("cannot read the directory", where=str(path), actual=error.strerror or "") from None
     if not stores:

@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
@@ -112,7 +113,7 @@ class Notifier:
     async def _check_payments(self, time_ms: int) -> None:
         file = self._service.carrier.books
         today = time_ms // DAY_MS
-        version = today, file.exists() and (file.stat().st_mtime_ns, file.stat().st_size)
+        version = today, is_present(file) and (file.stat().st_mtime_ns, file.stat().st_size)
         if version != self._books_version:
             debts = self._money.balances(self._money.book_due_entries(), today).debts
             await self._send(reminders.payment_reminders(debts, today))

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import disk_errors, locked, replace_file
+from ledger.storage.durable_files import disk_errors, is_present, locked, replace_file
 from ledgerd.base.runtime.file_owner import VOLUME_NAMES
 from ledgerd.base.runtime.keyfile import (
     ADMIN_ROLES,
@@ -75,7 +75,7 @@ def create_carrier(
     with disk_errors(path), locked(path):
         if is_initialised(path):
             raise ConfigError("already initialised", where=str(path), hint="Choose another directory with --home")
-        if not mark.exists() and any(each.name not in VOLUME_NAMES for each in path.iterdir()):
+        if not is_present(mark) and any(each.name not in VOLUME_NAMES for each in path.iterdir()):
             raise ConfigError(
                 "the directory is not empty", where=str(path), hint="Choose another directory with --home"
             )

@@ -56,7 +56,7 @@ from ledger.codec import MemberId
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, StoreError
 from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
-from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
+from ledger.storage.durable_files import disk_errors, is_present, locked, replace_file, sync_directory
 from ledgerd.base.runtime.file_owner import give_to_owner
 from ledgerd.base.runtime.keyfile import (
     make_private_directory,
@@ -246,7 +246,7 @@ class Chain:
     @property
     def is_closed(self) -> bool:
         """Whether this carrier has closed the chain."""
-        return (self.data / "closed").exists()
+        return is_present(self.data / "closed")
 
     @property
     def has_run(self) -> bool:
@@ -374,7 +374,7 @@ class Carrier:
     @property
     def has_run(self) -> bool:
         """Whether the service has run in this directory, which then must have its spool and the vault in it."""
-        return self.spool.exists() or any(chain.has_run for chain in self.stored_chains())
+        return is_present(self.spool) or any(chain.has_run for chain in self.stored_chains())
 
     def read_admin_token(self) -> str:
         """Return the token for commands on this machine. Raises ConfigError."""
@@ -425,7 +425,7 @@ class Carrier:
         chain = Chain(self, name)
         staging = self.chains_path / f".{name}"
         with locked(self.chains_path):
-            if chain.path.exists():
+            if is_present(chain.path):
                 raise ConfigError("a chain with this name already exists", where=str(chain.path))
             shutil.rmtree(staging, ignore_errors=True)
             make_private_directory(staging)

@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from ledger.errors import ConfigError, StoreError
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import STEP_GUARD, format_time, now_ms, steady_ms, system_ms
 from ledgerd.base.runtime.logs import get_log
@@ -35,7 +35,7 @@ CLOCK_ADVICE: Final = "Correct the clock. If it is right, run ledgerctl confirm-
 def read_last_run_ms(carrier: Carrier) -> int | None:
     """Return when the service last ran; None if it never has."""
     # Without that file, the data directories of the chains show it.
-    files = [carrier.last_run] if carrier.last_run.exists() else carrier.chains_path.glob("*/data/*/*")
+    files = [carrier.last_run] if is_present(carrier.last_run) else carrier.chains_path.glob("*/data/*/*")
     times_ms = []
     for file in files:
         with suppress(OSError):

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledger.storage.durable_files import locked, read_json_file, store_file
+from ledger.storage.durable_files import is_present, locked, read_json_file, store_file
 from ledgerd.base.http.certificates import ServerCertificate, read_certificate
 from ledgerd.base.http.server_tls import context_with
 from ledgerd.base.runtime.keyfile import ReloadableFile, read_small_file, stored_keys
@@ -34,7 +34,7 @@ def _has_links(carrier: Carrier) -> bool:
     except LedgerError:
         # The file may be restored, and its workers then need the key.
         return True
-    return bool(workers) or (carrier.path / STANDBY_LINK_FILE).exists()
+    return bool(workers) or is_present(carrier.path / STANDBY_LINK_FILE)
 
 
 def _copy_tls_key(carrier: Carrier) -> None:
@@ -51,7 +51,7 @@ def _copy_tls_key(carrier: Carrier) -> None:
 def certificate_to_pin(carrier: Carrier) -> ServerCertificate:
     """Return the certificate for a new standby or worker; the first gets the current one. Raises LedgerError."""
     with locked(carrier.path):
-        if not _has_links(carrier) or not carrier.link_key.exists():
+        if not _has_links(carrier) or not is_present(carrier.link_key):
             _copy_tls_key(carrier)
     return read_certificate(carrier.link_key, carrier.link_key)
 
@@ -67,7 +67,7 @@ class LinkKey:
         with suppress(LedgerError, OSError), locked(carrier.path):
             if not _has_links(carrier):
                 self._path.unlink(missing_ok=True)
-            elif not self._path.exists():
+            elif not is_present(self._path):
                 _copy_tls_key(carrier)
 
     def context_for_name(self, name: str) -> ssl.SSLContext | None:

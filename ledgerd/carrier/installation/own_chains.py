@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal
 
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_directory
 
 Standing = Literal["active", "archived", "removed"]
 JOURNAL_DIRECTORY: Final = "own-records"
@@ -36,7 +36,7 @@ def read_own_partner(folder: Path) -> str:
 
 def keeps_own_accounts(settlement: Path) -> bool:
     """Return whether a settlement folder is for accounts that are based on our records alone. Raises StoreError."""
-    return (settlement / ACCOUNTS_DIRECTORY).is_dir() or bool(read_own_partner(settlement))
+    return is_directory(settlement / ACCOUNTS_DIRECTORY) or bool(read_own_partner(settlement))
 
 
 def account_names(settlement: Path) -> list[str]:

@@ -19,6 +19,7 @@ from aiohttp import web
 
 from ledger.errors import LedgerError, StoreError
 from ledger.genesis import chain_id_of
+from ledger.storage.durable_files import is_present
 from ledgerd.base.http.access import Tokens
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.clock import now_ms
@@ -226,9 +227,8 @@ class CarrierService:
 
     async def start(self) -> None:
         """Start the intake. Raises ConfigError or StoreError."""
-        if (
-            self.carrier.settings.other_calls == self.carrier.name
-            and not Chain(self.carrier, self.carrier.name).path.exists()
+        if self.carrier.settings.other_calls == self.carrier.name and not is_present(
+            Chain(self.carrier, self.carrier.name).path
         ):
             found_own_chain(self.carrier, self.carrier.name, ChainKeys.generate())
         await self._check_trunks()

@@ -22,6 +22,7 @@ from aiohttp import web
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.connection_limits import PortLimits
@@ -240,7 +241,7 @@ class ChainRunner:
         if account is None or not account.revision or (move := account.journal.move) is None:
             return None
         chain = Chain(self.chain.carrier, move.chain).as_former()
-        return chain if chain.path.exists() else None
+        return chain if is_present(chain.path) else None
 
     def with_present_trunks(self, profile: CarrierProfile) -> CarrierProfile:
         """Return the agent's profile with the trunks that were last saved, which reach the agent a moment later."""

@@ -11,6 +11,7 @@ from typing import Final
 
 from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.carrier.installation.directory import Chain
 from p2p.farewells import CHAIN_CLOSED, Farewells
@@ -23,7 +24,7 @@ DIALLING_S: Final = 5.0
 
 def recall_closing(chain: Chain, farewells: Farewells) -> None:
     """Restore what the partner said before this node started. The partner's service may be gone by now."""
-    if chain.partner_closed.exists():
+    if is_present(chain.partner_closed):
         farewells.absence = CHAIN_CLOSED
 
 
@@ -32,7 +33,7 @@ def remember_closing(chain: Chain, farewells: Farewells) -> None:
     with contextlib.suppress(OSError):
         if farewells.absence != CHAIN_CLOSED:
             chain.partner_closed.unlink(missing_ok=True)
-        elif not chain.partner_closed.exists():
+        elif not is_present(chain.partner_closed):
             chain.partner_closed.touch(mode=0o600)
 
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ledger.errors import ConfigError, LedgerError
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_token
@@ -101,7 +102,7 @@ def feed(
         carrier = Carrier.open(home)
         url = carrier.agent_url
         token_file = token_file or carrier.admin_token
-        config = carrier.agent_config if carrier.agent_config.exists() else None
+        config = carrier.agent_config if is_present(carrier.agent_config) else None
     if not url:
         warn_unused_options("a token can only be used with --url", {"--token-file": token_file})
     options = load_agent_config({"spool": spool}, os.environ, config, translate_keys)

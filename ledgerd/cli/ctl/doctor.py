@@ -154,7 +154,7 @@ def _examine_carrier(home: Path | None, chain: str, timeout_s: float) -> list[Do
     try:
         carrier = Carrier.open(home)
     except ConfigError as error:
-        if not os.path.isdir(home_path(home) / "chains"):  # noqa: PTH112 - Path.is_dir raises without permission
+        if not (home_path(home) / "chains").is_dir():
             raise
         file = home_path(home) / SETTINGS_FILE
         return [damaged_file(file, error if file.exists() else ConfigError("the file is missing"))]

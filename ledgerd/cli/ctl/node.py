@@ -170,9 +170,9 @@ def _key_place(text: str, default: Path) -> Path:
 
 def _if_node_can_read(file: Path | None, home: Path) -> Path | None:
     """Return a file if it belongs to the user that runs the node. A pipe cannot be read again."""
-    if file is None or not os.path.isfile(file):  # noqa: PTH113 - Path.is_file raises without permission
+    if file is None or not file.is_file():
         return None
-    user = home.stat().st_uid if os.path.isdir(home) else os.geteuid()  # noqa: PTH112 - the same
+    user = home.stat().st_uid if home.is_dir() else os.geteuid()
     return file.absolute() if file.stat().st_uid == user else None
 
 
@@ -236,7 +236,7 @@ def join(
     Example: ledgerctl node join genesis.json
     """
     directory = node_home_path(home)
-    if not os.path.isfile(directory / NODE_CONFIG_FILE):  # noqa: PTH113 - Path.is_file raises without permission
+    if not (directory / NODE_CONFIG_FILE).is_file():
         hint = "Create one with ledgerctl node init, or run this command as root or as the directory's owner"
         raise ConfigError("no node was found", where=str(directory), hint=hint)
     if file.name.endswith(SUFFIX):

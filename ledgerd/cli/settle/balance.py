@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from ledger.storage.durable_files import is_present
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptions, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.traffic import traffic
@@ -296,7 +297,7 @@ def show(
     settlement = at.open()
     found = find_agreed(settlement, partner, days)
     # The database also has the records that were left out, and statements that the chain's state no longer has.
-    if (found is None or pdf is not None) and (at.folder / FILE_NAME).exists():
+    if (found is None or pdf is not None) and is_present(at.folder / FILE_NAME):
         with open_tables(at.folder) as tables:
             found = find_agreed(settlement, partner, days, tables)
     if found is None:
@@ -311,7 +312,7 @@ def show(
 
         names = _parse_names(name or [], sorted((settlement.member_id, partner)))
         signatures = read_signatures(settlement, found)
-        with open_tables(at.folder) if (at.folder / FILE_NAME).exists() else nullcontext() as reader:
+        with open_tables(at.folder) if is_present(at.folder / FILE_NAME) else nullcontext() as reader:
             rendered = render_statement_pdf(settlement, reader, found, signatures, names, fonts=font or [])
         write_private_file(pdf, rendered)
     if as_json:

@@ -89,7 +89,7 @@ def read_installation(
     if node_file.absolute() == PACKAGE_NODE:
         if agent_file is None and node.agent_spool is None and kind_of(Path(_AGENT_UNIT["LEDGER_AGENT_SPOOL"])):
             agent_file = PACKAGE_AGENT
-        settle_env = settle_env or (PACKAGE_SETTLE_ENV if PACKAGE_SETTLE_ENV.exists() else None)
+        settle_env = settle_env or (PACKAGE_SETTLE_ENV if is_present(PACKAGE_SETTLE_ENV) else None)
     genesis = read_genesis(node)
     agent = _read_agent(node, agent_file, environment)
     # A node that has not run since release 1.8 has no spool by default.
@@ -102,7 +102,7 @@ def read_installation(
         raise ConfigError("the agent and the node are on different chains", where=f"{agent_file}: genesis")
     options = _read_settle_options(settle_env, environment)
     folder = folder or (Path(options["folder"]) if "folder" in options else node.settle_folder)
-    if folder is None and node_file.absolute() == PACKAGE_NODE and PACKAGE_SETTLEMENT.is_dir():
+    if folder is None and node_file.absolute() == PACKAGE_NODE and is_directory(PACKAGE_SETTLEMENT):
         folder = PACKAGE_SETTLEMENT
     if folder is None and agent.links is not None:
         raise ConfigError("the agent has link keys, so the directory of ledger-settle is required", where="--folder")

@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from ledger.errors import ConfigError, FieldError
+from ledger.storage.durable_files import is_present
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.access import Bearer, token_digest
@@ -165,7 +166,7 @@ async def delete_token(request: web.Request) -> TokenList:
 
 
 def _revoke_token(carrier: Carrier, name: str, user: Bearer) -> None:
-    operators = token_digest(carrier.read_admin_token()) if carrier.admin_token.exists() else ""
+    operators = token_digest(carrier.read_admin_token()) if is_present(carrier.admin_token) else ""
     with edit_tokens(carrier.tokens) as tokens:
         token = next((each for each in tokens if each.name == name), None)
         if token is None:

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import LedgerError
-from ledger.storage.durable_files import disk_errors, replace_file
+from ledger.storage.durable_files import disk_errors, is_present, replace_file
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
@@ -199,7 +199,7 @@ class AlarmWatch:
     def _load(self) -> list[Alarm]:
         file = self._service.carrier.alarms
         try:
-            return msgspec.json.decode(file.read_bytes(), type=list[Alarm]) if file.exists() else []
+            return msgspec.json.decode(file.read_bytes(), type=list[Alarm]) if is_present(file) else []
         except OSError, ValueError:
             self._log.warning("alert history is damaged, repeating recent alerts", file=str(file))
             return []

@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from itertools import pairwise
 from typing import Final
 
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
@@ -131,5 +132,5 @@ async def _first_day_of_history(service: CarrierService, chain: Chain) -> int:
 def _skipped_until_ms(chain: Chain) -> int:
     """Return the time before which a watch skips calls; 0 if none does."""
     config = chain.carrier.agent_config
-    watches = read_toml(config).get("watch", {}) if config.exists() else {}
+    watches = read_toml(config).get("watch", {}) if is_present(config) else {}
     return max((parse_since(table, f"watch.{name}") for name, table in watches.items()), default=0)

@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final
 
 from ledger.errors import StoreError
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.assurance.detectors.history_sums import HISTORY_SUMS, history_sql
@@ -175,7 +175,7 @@ def delete_temporary_files(path: Path) -> None:
 
 def _delete(folder: Path, pattern: str) -> None:
     for file in list(folder.glob(pattern)):
-        if file.is_dir():
+        if is_directory(file):
             shutil.rmtree(file)
         else:
             file.unlink()

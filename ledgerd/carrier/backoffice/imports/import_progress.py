@@ -19,6 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import FieldError, StoreDamaged
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.backoffice.imports.checks.call_tags import tag_accounts, tag_charges
 from ledgerd.carrier.backoffice.imports.checks.charge_comparison import ChargeCheck, list_notes
@@ -211,7 +212,7 @@ class ImportProgress:
                 )
             )
         stopped = [
-            each.id for each in log.runs() if each.digest == run.digest and not (self.path.parent / each.id).exists()
+            each.id for each in log.runs() if each.digest == run.digest and not is_present(self.path.parent / each.id)
         ]
         waiting = tag_charges(self._service.carrier, self.charges.waiting if self.charges else [])
         accounts = tag_accounts(self._service.carrier, self.charges)

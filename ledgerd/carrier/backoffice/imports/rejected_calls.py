@@ -19,6 +19,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from ledger.errors import FieldError
+from ledger.storage.durable_files import is_present
 from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route, file_response
 from ledgerd.base.runtime.clock import now_ms
@@ -328,7 +329,7 @@ def apply_action(router: Router, spools: Sequence[Path], asked: RejectedCallsAct
 
 def _spools_of(service: CarrierService) -> list[Path]:
     chains = (runner.chain.spool for name, runner in service.chains.items() if name not in service.closed)
-    return [spool for spool in (service.carrier.spool, *chains) if letters_file(spool).exists()]
+    return [spool for spool in (service.carrier.spool, *chains) if is_present(letters_file(spool))]
 
 
 async def get_rejected_calls(request: web.Request) -> RejectedCalls:

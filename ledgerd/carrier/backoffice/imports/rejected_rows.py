@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.mediation.sources.source_log import source_in
 from ledgerd.file_checks.exports.export_file import named_cells_of
@@ -87,7 +88,7 @@ class OpenRejections:
         self._matched = dict[str, _OpenRow]()
         self._has_known_rows = False
         self._has_other_rows = False
-        if not letters_file(spool).exists():
+        if not is_present(letters_file(spool)):
             return
         with closing(DeadLetterQueue(spool)) as letters:
             for letter in letters:

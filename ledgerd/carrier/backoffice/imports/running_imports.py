@@ -45,7 +45,7 @@ from typing import Final
 from aiohttp import web
 
 from ledger.errors import LedgerError, StoreDamaged, StoreError
-from ledger.storage.durable_files import store_error_of
+from ledger.storage.durable_files import is_present, store_error_of
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
@@ -136,7 +136,7 @@ class RunningImports:
         for path in set(kept_directory(self._service.carrier.spool).glob("*")) - wanted:
             with suppress(OSError):
                 path.unlink()
-        return [progress for progress in imports if progress.path.exists()]
+        return [progress for progress in imports if is_present(progress.path)]
 
     async def note_stopping(self, _app: web.Application) -> None:
         """Keep the files of the imports that are about to be cancelled."""
@@ -180,7 +180,7 @@ class RunningImports:
                 is_temporary = isinstance(error, StoreError | OSError) and not isinstance(error, StoreDamaged)
                 if not is_temporary:
                     failures += 1
-                if failures >= FAILURES_MAX or not progress.path.exists():
+                if failures >= FAILURES_MAX or not is_present(progress.path):
                     await progress.give_up(problem)
                     raise
                 self._service.router.store.sources.files.delays[progress.run.id] = problem

@@ -11,6 +11,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.backoffice.imports.import_progress import format_file_id
@@ -125,7 +126,7 @@ class SourceList(msgspec.Struct, frozen=True):
 
 def is_resumable(router: Router, run: ImportRun) -> bool:
     """Return whether an import is running, or will be once the service has started. Blocks."""
-    return not run.problem and (kept_directory(router.directory) / run.id).exists()
+    return not run.problem and is_present(kept_directory(router.directory) / run.id)
 
 
 def _totals_of(rows: Iterable[FileRows], files: Sequence[SourceFile], watched: Iterable[WatchedFile]) -> RowTotals:

@@ -21,6 +21,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, FieldError, LedgerError, StoreError
+from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.runtime.clock import now_ms
@@ -197,7 +198,7 @@ class _UndoSteps:
 
     def _drop_letters(self, spools: Collection[Path], router: Router) -> None:
         release = self._release_in(router)
-        for spool in (spool for spool in spools if letters_file(spool).exists()):
+        for spool in (spool for spool in spools if is_present(letters_file(spool))):
             with closing(DeadLetterQueue(spool)) as letters:
                 own = [letter.id for letter in letters if release.has_document(letter.kind, letter.data)]
                 letters.add([QueueEvent("dropped", letter_id, now_ms()) for letter_id in own])

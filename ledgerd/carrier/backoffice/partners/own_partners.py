@@ -17,7 +17,7 @@ import msgspec
 
 from ledger.codec import MemberId
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import locked, sync_directory
+from ledger.storage.durable_files import is_present, locked, sync_directory
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
@@ -132,7 +132,7 @@ def _opening_account(view: Chain, listing: Listing, actor: str) -> Iterator[OwnS
     own = view.carrier.name
     partner = view.partner
     folder = view.settlement / ACCOUNTS_DIRECTORY / partner
-    if folder.exists():
+    if is_present(folder):
         schedule = OwnSchedule(OwnJournal(folder, secret), own, partner)
         schedule.undo_all(actor)
         yield schedule
@@ -233,7 +233,7 @@ def check_new_partner(carrier: Carrier, partner: str) -> None:
 def read_titles(carrier: Carrier) -> dict[str, str]:
     """Return the display name of each partner that was added by name, and not removed; empty if it has none."""
     chain = carrier.own_chain
-    if not chain.path.exists():
+    if not is_present(chain.path):
         return {}
     secret = read_secret(chain.member_secret)
     listings = {name: OwnJournal(folder, secret).listing for name, folder in account_folders(chain.settlement).items()}

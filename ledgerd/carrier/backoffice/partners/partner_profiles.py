@@ -9,7 +9,7 @@ import msgspec
 
 from ledger.codec import MemberId
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import locked
+from ledger.storage.durable_files import is_present, locked
 from ledger.texts import Setting
 from ledgerd.base.runtime.keyfile import make_private_directory
 from ledgerd.base.tables.guesses import Guess
@@ -44,7 +44,7 @@ class PartnerProfile:
 
     def read(self) -> Profile:
         """Return the profile, which is empty until something is saved."""
-        return read_profile(self._path) if self._path.exists() else Profile()
+        return read_profile(self._path) if is_present(self._path) else Profile()
 
     def update(self, change: Callable[[Profile], Profile]) -> None:
         """Change the profile atomically, unless the result could not be read back."""

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import replace_file
+from ledger.storage.durable_files import is_present, replace_file
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.failed_jobs import FailedJobs
@@ -203,7 +203,7 @@ class AlertHistory:
 
     def read(self) -> dict[str, str]:
         """Return all notes. Raises ConfigError."""
-        if not self._path.exists():
+        if not is_present(self._path):
             return {}
         try:
             return msgspec.json.decode(read_small_file(self._path, "alert history"), type=dict[str, str])

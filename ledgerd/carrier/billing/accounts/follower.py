@@ -21,6 +21,7 @@ from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreError, StoreLocked
 from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts, ReferenceSecret
+from ledger.storage.durable_files import is_present
 from ledger.texts import Setting
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
@@ -434,7 +435,7 @@ class AccountFollower(ABC):
     def _read_terms(self) -> tuple[list[ReferenceSecret], AgreedTerms]:
         """Read the keys and terms of all agreements, and price further calls by them."""
         links, agreed = self._account_log.refresh_terms(read_events(self.tables))
-        if (not links or links != self._links) and self._account_log.key_store.links.exists():
+        if (not links or links != self._links) and is_present(self._account_log.key_store.links):
             self.tables.delete_prefixes_without_key(agreed.first_days(links))
         for problem in agreed.problems:
             self._log.warning("agreement incomplete", why=problem)

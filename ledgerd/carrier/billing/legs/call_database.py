@@ -50,7 +50,7 @@ from time import sleep
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
-from ledger.storage.durable_files import sync_directory
+from ledger.storage.durable_files import is_present, sync_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.tables.sql import open_duckdb, quote_sql
@@ -503,11 +503,11 @@ class CallDatabase(LocalReader):
         """The path of an empty marker file, which exists while the database file still contains deleted data."""
 
         try:
-            if path is not None and self._deleted is not None and self._deleted.exists():
+            if path is not None and self._deleted is not None and is_present(self._deleted):
                 # The marker is removed last, so after a crash the file is compacted again.
                 _compact(path)
                 self._deleted.unlink()
-            options = "" if path is None or path.exists() else f"(BLOCK_SIZE {BLOCK_BYTES})"
+            options = "" if path is None or is_present(path) else f"(BLOCK_SIZE {BLOCK_BYTES})"
             self.db.execute(f"ATTACH {quote_sql(where)} AS book {options}")
             self._create_or_check_tables(where, chain_id.hex(), member_id, convert)
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import LedgerError, StoreError
-from ledger.storage.durable_files import disk_errors, store_error_of, sync_directory
+from ledger.storage.durable_files import disk_errors, is_present, store_error_of, sync_directory
 from ledgerd.base.runtime.logs import get_log
 
 DAMAGED_SUFFIX: Final = ".damaged"
@@ -93,7 +93,7 @@ def set_aside(path: Path, error: BaseException) -> None:
     try:
         for suffix in (".wal", ".deleted"):
             path.with_name(path.name + suffix).unlink(missing_ok=True)
-        if path.exists():
+        if is_present(path):
             path.replace(kept)
         sync_directory(path.parent)
     except OSError as failure:

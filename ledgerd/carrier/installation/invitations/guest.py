@@ -10,7 +10,7 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError, PeerError
 from ledger.genesis import PRODUCERS_MAX, check_genesis
-from ledger.storage.durable_files import locked
+from ledger.storage.durable_files import is_present, locked
 from ledger.texts import Command, Text
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.endpoint import parse_endpoint
@@ -55,7 +55,7 @@ class Joiner:
         self._ask = ask
         self._file = carrier.invitations_path / f"received-{sha256(code.to_text().encode()).hexdigest()[:16]}.json"
         with locked(carrier.invitations_path):
-            if not self._file.exists():
+            if not is_present(self._file):
                 keys = PendingKeys.generate()
                 write_state(self._file, _Progress(identity_of(carrier, keys.load()), keys))
             self._progress = read_state(self._file, _Progress)

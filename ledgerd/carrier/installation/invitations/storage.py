@@ -9,7 +9,7 @@ import msgspec
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import disk_errors, replace_file
+from ledger.storage.durable_files import disk_errors, is_present, replace_file
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_key, read_private_file, stored_secret
 from ledgerd.carrier.installation.chain_list import find_lost_chains
@@ -80,7 +80,7 @@ def install_chain(carrier: Carrier, offer: Offer, keys: ChainKeys) -> Chain:
     )
     lost = find_lost_chains(carrier.path)
     names = (name for name in chain([base], (f"{base}-{number}" for number in count(2))) if name not in lost)
-    while (existing := Chain(carrier, next(names))).path.exists():
+    while is_present((existing := Chain(carrier, next(names))).path):
         if _has_key(existing, keys.node):
             return existing
     return carrier.add_chain(existing.name, offer.genesis, keys, settings)

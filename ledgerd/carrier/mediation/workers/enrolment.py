@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import locked, replace_file
+from ledger.storage.durable_files import is_present, locked, replace_file
 from ledgerd.base.runtime.file_owner import VOLUME_NAMES, check_owner
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
@@ -137,7 +137,7 @@ def new_service_link(home: Path, text: str, kafka_config: Path | None) -> Servic
     check_owner(home)
     if {path.name for path in home.iterdir() if path != kafka_config} - {*VOLUME_NAMES, SERVICE_LINK_FILE}:
         raise ConfigError("the directory is not empty", where=str(home), hint="Choose another directory with --home")
-    credential = read_service_link(home).credential if (home / SERVICE_LINK_FILE).exists() else b""
+    credential = read_service_link(home).credential if is_present(home / SERVICE_LINK_FILE) else b""
     if not credential.startswith(code.secret):
         credential = code.secret + secrets.token_bytes(SECRET_BYTES)
     return ServiceLink(

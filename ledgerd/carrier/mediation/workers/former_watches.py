@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
-from ledger.storage.durable_files import disk_errors, sync_directory
+from ledger.storage.durable_files import disk_errors, is_present, sync_directory
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.carrier.installation.reconciliation import TopicProgress
 from ledgerd.intake.agent.inputs.kafka_offsets import OFFSETS_SUFFIX, offsets_file
@@ -22,7 +22,7 @@ def follow_rename(directory: Path, settings: TopicSettings, configured: Collecti
     configured: the names of all present watches.
     """
     with disk_errors(directory):
-        if (own := offsets_file(directory, settings.name).path).exists():
+        if is_present(own := offsets_file(directory, settings.name).path):
             return
         former = (name for name in _names_with(directory, OFFSETS_SUFFIX) if name not in configured)
         if name := next((name for name in former if _topic_of(directory, name) == settings.address.topic), ""):

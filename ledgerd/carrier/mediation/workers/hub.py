@@ -19,6 +19,7 @@ from aiohttp import hdrs, web
 
 from ledger.errors import EncodingError, LedgerError
 from ledger.genesis import chain_id_of
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.program_version import program_version
 from ledgerd.carrier.installation.directory import Carrier
@@ -101,7 +102,7 @@ class WorkerHub:
 
     def _read_own_chain(self) -> str:
         """Return the first digits of the ID of the carrier's own chain; empty until it has one."""
-        if self._own_chain.genesis_file.exists():
+        if is_present(self._own_chain.genesis_file):
             # The chain reports a damaged file itself.
             with suppress(LedgerError):
                 return chain_id_of(self._own_chain.read_genesis()).hex()[:CHAIN_DIGITS]

@@ -20,7 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from ledger.errors import LedgerError, StoreError, StoreLocked
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_directory, is_present
 from ledger.texts import Command, Setting, Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import format_time
@@ -160,7 +160,7 @@ def temporary_copy(
     with ExitStack() as stack:
         # Without the folder, the request fails with a better message.
         stem = folder / new_stem(OWN_PREFIX)
-        if folder.is_dir():
+        if is_directory(folder):
             with disk_errors(folder):
                 stem = stack.enter_context(scratch_stem(folder, OWN_PREFIX))
         request = DatabaseRequest(copy=True, allows_open_moves=allows_open_moves, stem=stem.name)
@@ -193,7 +193,7 @@ def _connect_or_open(folder: Path, stack: ExitStack) -> socket.socket | LocalRea
     while True:
         if (connection := _connect(folder)) is not None:
             return stack.enter_context(connection)
-        if not (folder / FILE_NAME).exists():
+        if not is_present(folder / FILE_NAME):
             hint = Text(
                 Command("ledger-settle run"),
                 " creates the database. If the service uses another directory, specify it with ",

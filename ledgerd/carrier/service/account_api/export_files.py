@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 from ledger.errors import ConfigError, StoreError
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledgerd.carrier.service.account_api.page_errors import NoSuchObject
 from ledgerd.carrier.service.account_api.page_requests import WebPageResponse
 
@@ -91,4 +91,4 @@ class ExportFiles:
             with suppress(FileNotFoundError):
                 if path.stat().st_mtime < time.time() - KEEP_S:
                     path.unlink()
-        self._tasks = {name: task for name, task in self._tasks.items() if (self._folder / name).exists()}
+        self._tasks = {name: task for name, task in self._tasks.items() if is_present(self._folder / name)}

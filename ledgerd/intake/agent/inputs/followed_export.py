@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import EncodingError
+from ledger.storage.durable_files import is_present
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
 from ledgerd.intake.agent.inputs.mount_point import MountPoint
 from ledgerd.intake.agent.inputs.position_file import PositionFile
@@ -168,7 +169,7 @@ class ExportFollower:
         path = self._settings.file
         status = file.status()
         has_changed = self._read_ns not in {0, status.st_mtime_ns}
-        if not (has_changed and path.exists() and os.path.samestat(status, path.stat())):
+        if not (has_changed and is_present(path) and os.path.samestat(status, path.stat())):
             return False
         return any(each.has_usual_name and each.modified_ns > self._read_ns for each in list_rotations(path))
 
@@ -198,7 +199,7 @@ class ExportFollower:
             self._changed_ms = now_ms
             self.counters.waiting = int(status.st_size > 0)
         if not self.counters.waiting:
-            if not (path.exists() and os.path.samestat(status, path.stat())):
+            if not (is_present(path) and os.path.samestat(status, path.stat())):
                 self._finish(status)
             return 0
         is_settled = now_ms - self._changed_ms >= self._settings.settle_s * 1000

@@ -24,6 +24,7 @@ import msgspec
 import structlog
 
 from ledger.errors import EncodingError
+from ledger.storage.durable_files import is_present
 from ledgerd.intake.agent.inputs.document_reader import TextFormat, check_supports_growing_files, detect_growing_format
 from ledgerd.intake.agent.inputs.erasure.stored_rows import blank_rows
 from ledgerd.intake.agent.inputs.file_summary import FileObserver, FileSummary
@@ -293,7 +294,7 @@ class FileFollower:
         if self._settings.is_from_end and not (self._position.is_damaged or self._fallback.is_damaged):
             with contextlib.suppress(FileNotFoundError):
                 state = self._progress_at_end(path)
-        if not has_history and (path.exists() or list_rotations(path)):
+        if not has_history and (is_present(path) or list_rotations(path)):
             self._pass_rotations()
         self._fallback.write(state)
         self._position.write(state)
@@ -313,7 +314,7 @@ class FileFollower:
 
     def _saved_ns(self) -> int:
         """Return when the position was last saved."""
-        return next(file.path.stat().st_mtime_ns for file in (self._position, self._fallback) if file.path.exists())
+        return next(file.path.stat().st_mtime_ns for file in (self._position, self._fallback) if is_present(file.path))
 
     def _progress_at_end(self, path: Path) -> _Progress:
         """Return the progress at the end of a file's last complete line, so that existing rows are skipped."""
@@ -416,7 +417,7 @@ class FileFollower:
         path = self._settings.file
         if not self._history.is_begun:
             # The directory has been without the file and its rotations since the first run.
-            if not (path.exists() or list_rotations(path)):
+            if not (is_present(path) or list_rotations(path)):
                 return False
             self._history.begin(self._saved_ns())
         backlog = self._history.find_backlog()

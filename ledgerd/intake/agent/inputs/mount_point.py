@@ -11,6 +11,7 @@ import os
 from pathlib import Path
 
 from ledger.errors import StoreError
+from ledger.storage.durable_files import is_regular_file
 from ledgerd.intake.agent.inputs.position_file import PositionFile
 
 
@@ -40,4 +41,4 @@ class MountPoint:
 
     def _has_files(self) -> bool:
         """Return whether there is a visible file. A start before the first mount leaves done/ and failed/ behind."""
-        return any(path.is_file() for path in self._directory.glob("[!.]*"))
+        return any(is_regular_file(path) for path in self._directory.glob("[!.]*"))

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import StoreError
-from ledger.storage.durable_files import disk_errors
+from ledger.storage.durable_files import disk_errors, is_present
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
@@ -53,7 +53,7 @@ class SourceGaps:
     @property
     def was_replaced(self) -> bool:
         """Whether the topic was recreated or truncated."""
-        return self._replaced_path.exists()
+        return is_present(self._replaced_path)
 
     def count_expired(self) -> int:
         """Return how many messages were deleted unread; 1 if the count is damaged. Raises StoreError."""

@@ -591,7 +591,7 @@ def _unused_path(directory: Path, name: str) -> Path:
     """Return an unused path in ``directory``: platforms may use a file name again."""
     path = directory / name
     number = 1
-    while path.exists():
+    while is_present(path):
         path = directory / f"{name}.{number}"
         number = number + 1
     return path

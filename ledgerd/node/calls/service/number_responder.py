@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.node.calls.lookup_limits import STATUS_PER_S, LookupLimits
@@ -104,7 +105,7 @@ class NumberResponder:
     def suspend_denials_after_restart(self, data: Path) -> None:
         """Deny no calls for the next minute if a node has run before with this data directory, and so has restarted."""
         mark = data / MARK
-        self.denies_from_ms = steady_ms() + (RESTART_MS if mark.exists() else 0)
+        self.denies_from_ms = steady_ms() + (RESTART_MS if is_present(mark) else 0)
         with suppress(OSError):
             mark.touch()
 

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, Protocol
 from aiohttp import web
 
 from ledger.errors import LedgerError, StoreError
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import wait_for_event
@@ -278,7 +279,7 @@ class TrafficService:
         for chain in self._host.carrier.chains():
             path = chain.settlement / FILE_NAME
             runner = self._host.chains.get(chain.name)
-            if not path.exists():
+            if not is_present(path):
                 continue
             if runner is None and chain.is_closed:
                 self._closed_sources[path] = self._closed_sources.get(path) or _closed_source(path)

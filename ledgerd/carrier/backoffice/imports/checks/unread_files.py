@@ -17,6 +17,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
+from ledger.storage.durable_files import is_present, is_regular_file
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.intake.agent.inputs.document_reader import GZIP_MAGIC
 from ledgerd.intake.agent.inputs.watched_files import (
@@ -109,7 +110,7 @@ def _in_directory(
 def _problem_of_waiting(path: Path, size: int, complete_ms: int) -> Problem | None:
     """Return what it means that a watch has not moved a file away yet. One that is still growing is no problem."""
     if complete_ms >= STUCK_MS or not os.access(path, os.R_OK):
-        return "stuck" if path.exists() else None
+        return "stuck" if is_present(path) else None
     return "waiting" if complete_ms >= (STREAMED_MS if size <= STREAMED_BYTES_MAX else 0) else None
 
 
@@ -132,7 +133,7 @@ def _watch_for_unmatched(name: str, watches: Sequence[FolderSettings], age_ms: i
 def _failed(directory: Path, watches: Sequence[FolderSettings]) -> Iterator[UnreadFile]:
     for path in sorted(directory.glob("[!.]*")):
         with suppress(OSError):
-            if path.suffix != REASON_SUFFIX and path.is_file():
+            if path.suffix != REASON_SUFFIX and is_regular_file(path):
                 status = path.stat()
                 if not has_only_dead_letters(path, status.st_ctime_ns):
                     watch = _watch_of(path.name, watches) or _watch_of(path.stem, watches) or watches[0]

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from ledger.errors import ConfigError, FieldError
+from ledger.storage.durable_files import is_present
 from ledger.texts import Setting
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret
@@ -240,7 +241,7 @@ def _plan_partner(carrier: Carrier, partner: str, stated: Mapping[str, str]) -> 
 def _read_present_terms(carrier: Carrier, partner: str) -> dict[str, str] | None:
     """Return a partner's terms as ``parse_terms`` spells them; None if it has no account on the carrier's chain."""
     chain = carrier.own_chain
-    if not chain.path.exists() or (folder := account_folders(chain.settlement).get(partner)) is None:
+    if not is_present(chain.path) or (folder := account_folders(chain.settlement).get(partner)) is None:
         return None
     journal = OwnJournal(folder, read_secret(chain.member_secret))
     if journal.listing.standing == "removed":

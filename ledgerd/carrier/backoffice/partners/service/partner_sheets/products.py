@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from typing import Final
 
+from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.journal.own_schedule import OwnSchedule
@@ -60,6 +61,6 @@ def _find_similar(product: str, others: Iterable[str]) -> str:
 
 def _read_tariffs(carrier: Carrier) -> Iterator[Tariff]:
     chain = carrier.own_chain
-    for partner, folder in account_folders(chain.settlement).items() if chain.path.exists() else ():
+    for partner, folder in account_folders(chain.settlement).items() if is_present(chain.path) else ():
         journal = OwnJournal(folder, read_secret(chain.member_secret))
         yield from OwnSchedule(journal, carrier.name, partner).read().tariffs()
