@@ -239,6 +239,7 @@ class VaultEraser:
                 ).lastrowid
                 assert number is not None
                 save_rule(db, number, rule)
+                _mask_stored_reasons(db)
                 self._segments.plan(number, now_ms, targets)
                 self._rows.plan(number, names, mentions)
             self._complete_erasures()
@@ -305,3 +306,14 @@ def _logged_erasure(row: Sequence[Any] | sqlite3.Row) -> LoggedErasure:
         records=records,
         held=held,
     )
+
+
+def _mask_stored_reasons(db: sqlite3.Connection) -> None:
+    """Mask the numbers in the reasons of holds and erasures, which releases up to 1.9 stored as they were typed."""
+    for query, update in (
+        ("SELECT reason, number FROM hold", "UPDATE hold SET reason = ? WHERE number = ?"),
+        ("SELECT reason, number FROM shredding", "UPDATE shredding SET reason = ? WHERE number = ?"),
+    ):
+        for reason, number in db.execute(query).fetchall():
+            if (masked := mask_telephone_numbers(reason)) != reason:
+                db.execute(update, (masked, number))

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import sqlite3
 from contextlib import closing
 
 import pytest
@@ -22,7 +23,8 @@ def node(tmp_path):
         yield joined.start()
 
 
-def test_reason_of_a_released_hold_does_not_keep_the_number(node):
+@pytest.mark.parametrize("is_stored_as_typed", [False, True])
+def test_reason_of_a_released_hold_does_not_keep_the_number(node, is_stored_as_typed):
     node.succeed("feed", "kamailio", stdin=lines_of(cdr(1)))
     node.wait_for_records(1)
     node.kill()
@@ -31,6 +33,9 @@ def test_reason_of_a_released_hold_does_not_keep_the_number(node):
     for words in (hold, ("release", "1", "--spool", node.home / "data/spool")):
         done = run_program("ledgerd.cli.ledgerctl", "vault", *words, *options)
         assert done.returncode == 0, done.stderr
+    if is_stored_as_typed:
+        with closing(sqlite3.connect(node.home / "data/vault/vault.sqlite")) as db, db:
+            db.execute("UPDATE hold SET reason = ?", (f"Complaint by {NUMBER}",))
     node.succeed("erase", NUMBER, "--reason", "a letter")
     assert (node.ctl("erase", NUMBER, "--verify").returncode, files_with(node.home, NUMBER[1:])) == (0, [])
 
