@@ -67,8 +67,10 @@ def convert_directory(carrier: Carrier) -> None:
             with disk_errors(carrier.spool):
                 stack.callback(os.close, lock_spool(carrier.spool))
         found = read_format(carrier.path)
-        results = [_attempt(step) for step in _list_steps(carrier) if step.is_repeated or step.format > found]
-        if found < FORMAT_VERSION and all(results):
+        steps = (step for step in _list_steps(carrier) if step.is_repeated or step.format > found)
+        failed = [step for step in steps if not _attempt(step)]
+        # A step that is only repeated must not keep the number back: the service writes the present format anyway.
+        if found < FORMAT_VERSION and all(step.format <= found for step in failed):
             _attempt(Step("format number", FORMAT_VERSION, partial(write_format, carrier.path, FORMAT_VERSION)))
 
 

@@ -108,6 +108,7 @@ CI_TESTS = (
     "tests/integration/carrier/billing/statements/test_amounts_asked.py",
     "tests/integration/carrier/billing/statements/test_bills.py",
     "tests/integration/upgrades/from_1_8/test_earlier_bills.py",
+    "tests/integration/upgrades/from_1_9/test_books.py",
     # Passphrases, tokens and TLS.
     "tests/integration/keys/test_protected_carrier.py",
     "tests/integration/keys/test_protected_members.py",

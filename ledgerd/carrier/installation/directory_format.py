@@ -13,7 +13,8 @@ from ledger.errors import StoreDamaged, StoreVersion
 from ledger.storage.durable_files import read_if_present, store_file
 
 FORMAT_FILE: Final = "carrier.format"
-FORMAT_VERSION: Final = 1
+FORMAT_VERSION: Final = 2
+"""Format 2 needs no conversion. Its books have fields that release 1.9 would reject or ignore."""
 
 
 def read_format(home: Path) -> int:

@@ -39,6 +39,18 @@ _RESTORE_HINT: Final = "Restore the directory from a backup"
 _CHANGING: Final = threading.Lock()
 
 
+class BookedInvoice(msgspec.Struct, frozen=True):
+    """A supplier's invoice in the books."""
+
+    id: str
+    number: str
+    period: str
+    total: str
+    """Without tax."""
+    is_additional: bool
+    """Whether it is owed in full, beside the invoice that has replaced your own figure."""
+
+
 class CheckSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The result of checking a supplier's file. It has no telephone numbers."""
 
@@ -75,6 +87,8 @@ class CheckSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The `id` of each answer that was given. Once the invoice is accepted, a new check of its file has them too."""
     entered_period: str = ""
     """The days that the user gave for the file, if any."""
+    other_invoices: tuple[BookedInvoice, ...] = ()
+    """The invoices other than this one that the books have for its days."""
 
     @property
     def claim(self) -> str:

@@ -57,7 +57,7 @@ Day = Annotated[str, typer.Option("--date", metavar="DATE", help="The date of th
 Currency = Annotated[str, typer.Option(help="Required if the account has several currencies.")]
 
 
-def _enter(home: Path | None, partner: str, day: str, *, period: str = "", **fields: str) -> None:
+def _enter(home: Path | None, partner: str, day: str, *, period: str = "", **fields: str | bool) -> None:
     period, day = (resolve_partner_days(text, home, partner) for text in (period, day))
     date = parse_day(day, "--date")
     print_entry(post(home, "/v1/books/entries", partner=partner, period=period, date=date, **fields))
@@ -67,7 +67,12 @@ def _enter(home: Path | None, partner: str, day: str, *, period: str = "", **fie
 def statement(
     partner: Partner,
     period: Annotated[str, typer.Argument(help="A month, or a range such as 2027-01..2027-03. [default: all]")] = "",
-    out: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a new .csv or .xlsx file instead.")] = None,
+    out: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Write a new .csv or .xlsx file for the partner instead.")
+    ] = None,
+    internal: Annotated[
+        bool, typer.Option("--internal", help="Include your reasons and mistakes in the file, for your own use.")
+    ] = False,
     home: Home = None,
     as_json: Json = False,
 ) -> None:
@@ -78,7 +83,9 @@ def statement(
     path = f"/v1/books/accounts/{quote(partner, safe='')}"
     query = parse_range(period) if period else {}
     if out is not None:
-        save_export(home, f"{path}/export", query, out, suffixes=(".csv", ".xlsx"))
+        save_export(
+            home, f"{path}/export", query | {"internal": str(internal).lower()}, out, suffixes=(".csv", ".xlsx")
+        )
         return
     account = connect(home).get(f"{path}?{urlencode(query)}")
     if as_json:
@@ -91,7 +98,8 @@ def statement(
             f"{sums['notes']} - payments {sums['payments']} = closing balance {sums['closing_balance']}"
         )
     for held in account["held"]:
-        print_line(f"Held back for {held['period']}: {held['amount']} {held['currency']}")
+        invoices = escape_unprintable(", ".join(held["invoices"]))
+        print_line(f"Held back for {held['period']}: {held['amount']} {held['currency']}, from invoice {invoices}")
     if account["monthly_fees"]:
         _print_fees(account)
     warn_of(account["problems"])
@@ -222,6 +230,12 @@ def accept_invoice(
     hold_back: Annotated[
         str, typer.Option(help="The disputed amount, or 'difference' for all above your own figure.")
     ] = "",
+    replaces: Annotated[
+        str, typer.Option(metavar="NUMBER", help="The accepted invoice that this one replaces, by its number or ID.")
+    ] = "",
+    additional: Annotated[
+        bool, typer.Option("--additional", help="It is owed in full, beside the invoice accepted for this period.")
+    ] = False,
     day: Day = "today",
     currency: Currency = "",
     home: Home = None,
@@ -240,6 +254,8 @@ def accept_invoice(
         amount=amount,
         period=period,
         hold_back=hold_back,
+        replaces=replaces,
+        additional=additional,
     )
 
 

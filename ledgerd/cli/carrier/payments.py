@@ -44,6 +44,10 @@ def _describe(payment: dict[str, Any]) -> str:
     return f"{payment['amount']} {payment['currency']} {verb} {payment['partner']} {purpose}"
 
 
+def _describe_credits(period: dict[str, Any]) -> str:
+    return "; ".join("{amount} by {description}".format(**credit) for credit in period["credits"])
+
+
 @payments_app.command("list")
 def list_payments(
     partner: Annotated[str, typer.Argument(help="Partner name. [default: all]")] = "",
@@ -58,7 +62,8 @@ def list_payments(
     if as_json:
         print_json(books)
         return
-    print_rows(books["periods"], empty="no period has been agreed or closed yet")
+    periods = [row | {"credits": _describe_credits(row)} for row in books["periods"]]
+    print_rows(periods, empty="no period has been agreed or closed yet")
     print_line("")
     columns = ("id", "date", "partner", "period", "direction", "amount", "currency", "reference", "recorded_by")
     rows = [{name: payment[name] for name in (*columns, "reversed_on")} for payment in books["payments"]]
@@ -81,6 +86,9 @@ def record(
     direction: Annotated[Literal["received", "sent"] | None, typer.Option(help="Required without a period.")] = None,
     amount: Annotated[str, typer.Option(help="The amount that was paid. [default: all that is due]")] = "",
     currency: Annotated[str, typer.Option(help="Required if the period is billed in two currencies.")] = "",
+    another: Annotated[
+        bool, typer.Option("--another", help="Record it although an identical payment has been recorded.")
+    ] = False,
     home: Home = None,
 ) -> None:
     """Record a payment. Any excess stays on account. An identical payment is recorded only once.
@@ -90,10 +98,12 @@ def record(
     period = ",".join(resolve_partner_days(name, home, partner) for name in period.split(","))
     day = resolve_partner_days(day, home, partner)
     fields = {"partner": partner, "period": period, "reference": reference, "amount": amount, "currency": currency}
-    result = post(home, "/v1/payments", date=parse_day(day, "--date"), direction=direction, **fields)
+    result = post(home, "/v1/payments", date=parse_day(day, "--date"), direction=direction, another=another, **fields)
     verb = "Recorded" if result["is_new"] else "Already recorded"
     payment = result["payment"]
     print_line(f"{verb} payment {payment['id']}: {_describe(payment)}.")
+    if result["is_lookalike"]:
+        print_line("If this is a second payment with the same details, repeat the command with --another.")
 
 
 @payments_app.command()
@@ -125,16 +135,29 @@ def terms(
     is_from_closing: Annotated[
         bool, typer.Option("--from-closing", help="Count the days from the closing, for a partner without ledgerd.")
     ] = False,
+    closed_periods: Annotated[
+        str,
+        typer.Option(metavar="PERIODS", help="Change the due dates of these closed periods too, e.g. 2027-01,2027-02."),
+    ] = "",
     home: Home = None,
 ) -> None:
-    """Set the payment terms with a partner. The default is 30 days.
+    """Set the payment terms for a partner's open and future periods. The default is 30 days.
 
     Example: ledgerctl payments terms beta 45
     """
     since = parse_day(resolve_partner_days(first_day, home, partner), "--from") if first_day else None
     start = {"counts_from": "closing"} if is_from_closing else {}
-    post(home, f"/v1/payment-terms/{quote(partner, safe='')}", days=days, first_day=since, **start)
+    named = [resolve_partner_days(name.strip(), home, partner) for name in closed_periods.split(",") if name]
+    path = f"/v1/payment-terms/{quote(partner, safe='')}"
+    saved = post(home, path, days=days, first_day=since, closed_periods=named, **start)
     print_line(f"Payment terms with {partner}: net {days}{' from the closing' * is_from_closing}.")
+    for row in saved["due_dates"]:
+        change = (
+            "is now due on {new_due_date} instead of {due_date}" if row["is_changed"] else "stays due on {due_date}"
+        )
+        print_line(f"Statement {{statement}} for {{period}} {change}.".format(**row))
+    if kept := ",".join(row["period"] for row in saved["due_dates"] if not row["is_changed"]):
+        print_line(f"To change these too, repeat the command with --closed-periods {kept}")
 
 
 @payments_app.command()

@@ -49,6 +49,14 @@ def invoice(
         list[str] | None,
         typer.Option(metavar="TEXT", help="Treat invoice lines that contain this text as other charges."),
     ] = None,
+    replaced_invoice: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Leave out the invoice file with this name, because another replaces it."),
+    ] = None,
+    added_invoice: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Add up the invoice files with these names, although their lines overlap."),
+    ] = None,
     at: FileOptions,
     reports: ReportOptions,
 ) -> None:
@@ -73,6 +81,8 @@ def invoice(
             invoice_timezone=invoice_timezone,
             include_lines=tuple(include_lines or ()),
             exclude_lines=tuple(exclude_lines or ()),
+            replaced_invoice=tuple(replaced_invoice or ()),
+            added_invoice=tuple(added_invoice or ()),
         )
     with reports.reporting_errors(), check_invoice(invoice, ours, prices, choices, theirs=theirs) as check:
         reports.write(

@@ -182,10 +182,16 @@ const heldPanel = (held, actions) =>
           "Amounts held back from invoices",
           [
             ["Period", "long"],
+            ["Invoice", "long"],
             ["In doubt", "n"],
             ["", "long"],
           ],
-          held.map((row) => [periodName(row.period), amountText(row.amount, row.currency), actions(row)]),
+          held.map((row) => [
+            periodName(row.period),
+            row.invoices.join(", "),
+            amountText(row.amount, row.currency),
+            actions(row),
+          ]),
           "",
         ),
       )
@@ -222,12 +228,14 @@ const feesPanel = (partner, fees, end) =>
     : null;
 
 function rangeForm(partner, path, range) {
-  const download = (label, format) =>
+  const download = (label, format, internal = false) =>
     rowButton(label, () =>
       runForm(form, async () =>
         save(
-          `account-${partner}.${format}`,
-          await fetchFile(`${path}/export${queryString({ ...Object.fromEntries(new FormData(form)), format })}`),
+          `account-${partner}${internal ? "-internal" : ""}.${format}`,
+          await fetchFile(
+            `${path}/export${queryString({ ...Object.fromEntries(new FormData(form)), format, internal })}`,
+          ),
         ),
       ),
     );
@@ -241,7 +249,15 @@ function rangeForm(partner, path, range) {
       field("First day (optional)", dateInput("first_day", { value: range.first_day })),
       field("Last day (optional)", dateInput("last_day", { value: range.last_day })),
     ),
-    buttons(h("button", null, "Show"), download("Download as Excel", "xlsx"), download("Download as CSV", "csv")),
+    note(
+      "The Excel and CSV files can be sent to the partner. Only the internal copy has your mistakes, and your reasons for write-offs and reversals.",
+    ),
+    buttons(
+      h("button", null, "Show"),
+      download("Download as Excel", "xlsx"),
+      download("Download as CSV", "csv"),
+      download("Download an internal copy", "xlsx", true),
+    ),
   );
   return form;
 }

@@ -5,15 +5,16 @@
 import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { dateInput } from "../lib/controls.js";
-import { h, notify, setContent } from "../lib/dom.js";
+import { ask, h, notify, setContent } from "../lib/dom.js";
 import { utcDay } from "../lib/format.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
-import { runForm, select, signingForm, textInput } from "../settlement/forms.js";
+import { options, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { headlineMoney, isZero, periodName, sumAmounts } from "../settlement/settlement_api.js";
 import { amountField, dateField, grid, localToday, newRequestId, note, saveOrCancel, textField } from "./book_forms.js";
 import { owingText } from "./positions.js";
 
 const DAY_MS = 86_400_000;
+const ADDITIONAL = "additional";
 
 const requiredSelect = (name, pairs, value = "") =>
   Object.assign(select(name, [["", "Choose…"], ...pairs], value), { required: true });
@@ -77,8 +78,9 @@ function periodField({ periods }, none, value = "", open = []) {
  * Book the disputed invoice that a credit note is for, and return the note's period and currency. The balance has our
  * own figure, so without the invoice the note would deduct an excess that was never added.
  */
-async function bookCreditedInvoice({ period, currency, total }, values, partner, requestId) {
-  const { date, reference } = values;
+async function bookCreditedInvoice({ period, currency, total, number }, values, partner, requestId) {
+  const { date } = values;
+  const reference = number || values.reference;
   const invoice = { kind: "invoice", period, currency, amount: total, hold_back: "difference", date, reference };
   await fetchJson("v1/books/entries", { body: { ...invoice, partner, request_id: `${requestId}-invoice` } });
   return { period, currency };
@@ -90,13 +92,14 @@ function entryForm(
   done,
 ) {
   const requestId = newRequestId();
-  const submit = ({ dispute, credited, ...values }, form) =>
+  const submit = ({ dispute, credited, place, ...values }, form) =>
     runForm(form, async () => {
       const heldBack = dispute === "difference" ? { hold_back: dispute } : {};
+      const besideOthers = place === ADDITIONAL ? { additional: true } : { replaces: place };
       const invoice = disputed[credited];
       const ofInvoice = invoice ? await bookCreditedInvoice(invoice, values, partner, requestId) : {};
       const entry = await fetchJson("v1/books/entries", {
-        body: { ...values, ...heldBack, ...ofInvoice, ...fixed, partner, request_id: requestId },
+        body: { ...values, ...heldBack, ...besideOthers, ...ofInvoice, ...fixed, partner, request_id: requestId },
       });
       const change = `changes by ${headlineMoney(entry.amount.replace("-", ""), entry.currency)} in ${entry.amount.startsWith("-") ? `${displayName(partner)}'s` : "your"} favour`;
       await done(
@@ -116,9 +119,9 @@ function entryForm(
 
 export function noteForm(account, done) {
   const credited = requiredSelect("credited", [
-    ...(account.disputed ?? []).map(({ period, total, currency }, index) => [
+    ...(account.disputed ?? []).map(({ period, total, currency, number }, index) => [
       String(index),
-      `The disputed invoice for ${periodName(period)}, ${headlineMoney(total, currency)}`,
+      `The disputed invoice ${number ? `${number} ` : ""}for ${periodName(period)}, ${headlineMoney(total, currency)}`,
     ]),
     ["none", "Something else"],
   ]);
@@ -229,15 +232,40 @@ function ownFigureText({ calls, fees, total, currency }, typed) {
   return [own, " The invoice is for ", h("strong", null, size), ". What you accept of that is posted as call costs."];
 }
 
-/** Keep our own figure in `summary`, for the period and currency that are chosen in an invoice's form. */
+/** Return what happens to an invoice for days that have accepted ones, by the user's choice of its place. */
+function secondInvoiceText(figure, place, typed) {
+  const names = figure.invoices.map(({ number, total }) => `${number} of ${headlineMoney(total, figure.currency)}`);
+  const booked = `You have already accepted invoice ${names.join(" and invoice ")} for these days. `;
+  if (!place) return `${booked}Say whether this one replaces it, or is owed too.`;
+  const replaced = figure.invoices.find(({ id }) => id === place);
+  if (!replaced || replaced.is_additional)
+    return `${booked}This one is owed in full${replaced ? `, instead of ${replaced.number}` : ""}. Your own figure has been replaced already, so “Hold back the difference” holds back all of it.`;
+  return [`${booked}Invoice ${replaced.number} will be reversed. `, ownFigureText(figure, typed)];
+}
+
+/** Keep our own figure and the accepted invoices in a form, for the period and currency that are chosen in it. */
 function showOwnFigure(form, summary, partner) {
-  const { period, currency, amount } = form.elements;
+  const { period, currency, amount, place } = form.elements;
   const chosen = () => queryString({ period: period.value, currency: currency.value });
-  let figure = null;
-  const draw = () => figure && setContent(summary, ownFigureText(figure, amount.value.trim()));
+  let figure = /** @type {any} */ (null);
+  const draw = () => {
+    const typed = amount.value.trim();
+    if (!figure) return;
+    setContent(
+      summary,
+      figure.invoices.length ? secondInvoiceText(figure, place.value, typed) : ownFigureText(figure, typed),
+    );
+  };
+  const offerPlaces = (invoices) => {
+    const replacements = invoices.map(({ id, number }) => [id, `Replaces invoice ${number}`]);
+    setContent(place, options([["", "Choose…"], ...replacements, [ADDITIONAL, "Is owed in addition"]], ""));
+    place.disabled = !invoices.length;
+    place.closest("label").hidden = place.disabled;
+  };
   const load = async () => {
     figure = null;
     setContent(summary);
+    offerPlaces([]);
     if (!period.value || !currency.value) return;
     const query = chosen();
     const answer = await fetchJson(`v1/books/accounts/${encodeURIComponent(partner)}/own-figure${query}`).catch(
@@ -246,10 +274,11 @@ function showOwnFigure(form, summary, partner) {
     if (query !== chosen()) return;
     if (answer instanceof Error) setContent(summary, `Your own figure is not available: ${answer.message}`);
     else figure = answer;
+    offerPlaces(figure?.invoices ?? []);
     draw();
   };
   for (const control of [period, currency]) control.addEventListener("change", load);
-  amount.addEventListener("input", draw);
+  for (const control of [amount, place]) control.addEventListener("input", draw);
   load();
 }
 
@@ -279,6 +308,7 @@ export function invoiceForm(account, done, given = {}) {
         periodField(account, "", given.period),
         amountField("Invoice total (without tax)", { value: given.amount }),
         currencyField(account, given.currency),
+        field("This invoice", requiredSelect("place", [])),
         field("Decision", dispute),
         field("Amount to hold back", heldBack),
       ],
@@ -357,7 +387,13 @@ export const paymentText = ({ direction, partner, amount, currency }) =>
 
 /** Record a payment, and return a sentence about it. */
 export async function recordPayment(body) {
-  const { payment, is_new: isNew } = await fetchJson("v1/payments", { body });
+  const { payment, is_new: isNew, is_lookalike: isLookalike } = await fetchJson("v1/payments", { body });
+  if (isLookalike) {
+    const earlier = `${paymentText(payment)} on ${payment.date}, with the reference ${payment.reference}`;
+    const question = `${payment.recorded_by} has already recorded ${earlier}. Is this a second payment with the same details?`;
+    if (await ask(question, "Record a second payment")) return recordPayment({ ...body, another: true });
+    throw new Error(`Nothing was recorded. The books already have ${earlier}.`);
+  }
   const rest = isZero(payment.on_account)
     ? ""
     : ` ${headlineMoney(payment.on_account, payment.currency)} of it is on account.`;

@@ -29,6 +29,7 @@ const ROLES = {
   write_offs: "Write-offs",
   bank_charges: "Bank charges",
   opening: "Opening balances",
+  accruals: "Accrued calls",
 };
 
 function unbilledCalls({ amounts, problems }, { first_day: first, last_day: last }) {

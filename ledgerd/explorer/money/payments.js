@@ -8,7 +8,7 @@ import * as f from "../lib/format.js";
 import { displayName } from "../lib/service_menu.js";
 import { readOnlyNote, runForm, select, signingForm, textInput } from "../settlement/forms.js";
 import { longListing, section, tag, utcMinute } from "../settlement/parts.js";
-import { headlineMoney, periodName } from "../settlement/settlement_api.js";
+import { headlineMoney, periodName, sumAmounts } from "../settlement/settlement_api.js";
 import { balancesForm } from "./ageing.js";
 import {
   amountField,
@@ -77,7 +77,7 @@ export async function mountPayments(page, { partner, mayEdit }, signal) {
       ),
       balancesForm(),
       journalForm(books.problems.length > 0, mayEdit && (async () => edit(await accountNamesForm(partner, draw)))),
-      mayEdit ? [termsForm(books, draw), creditForm(Object.keys(books.term_days), draw)] : readOnlyNote(),
+      mayEdit ? [termsForm(books, draw, edit), creditForm(Object.keys(books.term_days), draw)] : readOnlyNote(),
     );
     /** @type {HTMLElement | null} */ (page.querySelector(".done"))?.focus();
   }
@@ -94,13 +94,21 @@ function periodsPanel(periods, onRecord) {
     null,
     longListing(
       "Agreed and closed periods",
-      [["Partner", "long"], ["Period", "long"], ["Due"], ["Amount", "n"], ["Paid", "n"], ["Outstanding", "long"], [""]],
+      [
+        ["Partner", "long"],
+        ["Period", "long"],
+        ["Due"],
+        ["Amount", "n"],
+        ["Paid", "n long"],
+        ["Outstanding", "long"],
+        [""],
+      ],
       unpaidFirst.map((row) => [
         h("a", { href: viewUrl("payments", { partner: row.partner }) }, displayName(row.partner)),
         [periodName(row.period), h("span", { class: "second" }, row.statement)],
         [row.due_date, " ", tag(row.state, STATES[row.state])],
         headlineMoney(row.amount, row.currency),
-        headlineMoney(row.paid, row.currency),
+        paidCell(row),
         row.state === "paid"
           ? emptyCell()
           : h("strong", null, owingText(row.direction, row.partner, row.outstanding, row.currency)),
@@ -110,6 +118,14 @@ function periodsPanel(periods, onRecord) {
     ),
   );
 }
+
+/** Return the money that was paid for a period, and the credits that have settled it otherwise. */
+const paidCell = ({ paid, credits, currency }) => [
+  headlineMoney(sumAmounts([paid, ...credits.map(({ amount }) => `-${amount}`)]), currency),
+  credits.map(({ amount, description }) =>
+    h("span", { class: "second" }, `${headlineMoney(amount, currency)} settled by ${description}`),
+  ),
+];
 
 const unstatedPanel = (amounts) =>
   amounts.length
@@ -191,7 +207,36 @@ function paymentForm({ partner, period, currency, direction, outstanding }, done
   );
 }
 
-function termsForm({ term_days: termDays, term_starts: termStarts }, done) {
+const saveTerms = (partner, body) => fetchJson(`v1/payment-terms/${partner}`, { body });
+const statementName = ({ statement, period }) => `Statement ${statement} for ${periodName(period)}`;
+
+/** Return the form that applies saved terms to some of the unpaid statements that have kept their due dates. */
+function dueDatesForm(partner, terms, kept, done) {
+  const submit = (_values, form) =>
+    runForm(form, async () => {
+      const periods = new FormData(form).getAll("closed_periods");
+      if (!periods.length) throw new Error("Select at least one statement.");
+      const { due_dates: dates } = await saveTerms(partner, { ...terms, closed_periods: periods });
+      const changed = dates.filter((row) => row.is_changed);
+      await done(changed.map((row) => `${statementName(row)} is now due on ${row.new_due_date}.`).join(" "));
+    });
+  return signingForm(
+    "Change the due dates of closed periods too?",
+    submit,
+    kept.map((row) =>
+      h(
+        "label",
+        { class: "accept" },
+        h("input", { type: "checkbox", name: "closed_periods", value: row.period }),
+        h("span", null, `${statementName(row)}: due on ${row.new_due_date} instead of ${row.due_date}`),
+      ),
+    ),
+    note("A statement's PDF keeps the date that it was issued with, so tell the partner of any change."),
+    saveOrCancel("Change the selected due dates"),
+  );
+}
+
+function termsForm({ term_days: termDays, term_starts: termStarts }, done, edit) {
   const partners = Object.keys(termDays);
   if (!partners.length) return null;
   const days = textInput("days", { type: "number", min: 0, max: 366, required: true, value: termDays[partners[0]] });
@@ -207,10 +252,13 @@ function termsForm({ term_days: termDays, term_starts: termStarts }, done) {
   });
   const submit = (values, form) =>
     runForm(form, async () => {
-      await fetchJson(`v1/payment-terms/${values.partner}`, {
-        body: { days: Number(values.days), first_day: values.first_day || null, counts_from: values.counts_from },
-      });
-      await done(`Payment terms with ${displayName(values.partner)}: ${f.plural(Number(values.days), "day")}.`);
+      const { partner } = values;
+      const terms = { days: Number(values.days), first_day: values.first_day || null, counts_from: values.counts_from };
+      const { due_dates: kept } = await saveTerms(partner, terms);
+      await done(
+        `Payment terms with ${displayName(partner)}: ${f.plural(terms.days, "day")}. Closed periods keep their due dates.`,
+      );
+      if (kept.length) edit(dueDatesForm(partner, terms, kept, done));
     });
   return signingForm(
     "Payment terms",
@@ -221,7 +269,11 @@ function termsForm({ term_days: termDays, term_starts: termStarts }, done) {
       termStartField(start),
       field("For periods ending from (optional)", dateInput("first_day")),
     ),
-    h("p", { class: "note" }, "The terms apply in both directions, and are not sent to the partner."),
+    h(
+      "p",
+      { class: "note" },
+      "The terms apply to open and future periods in both directions, and are not sent to the partner. After saving them, you can choose closed periods too.",
+    ),
     buttons(h("button", null, "Save the terms")),
   );
 }

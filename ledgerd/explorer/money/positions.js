@@ -114,8 +114,14 @@ export function balanceCell(partner, positions) {
 
 /** Return the numbers of the statements, by partner and period; none if they cannot be read. */
 export async function readStatementNumbers(partner, signal) {
+  const periods = await readPeriodBalances(partner, signal);
+  return new Map(periods.map((row) => [`${row.partner} ${row.period}`, row.statement]));
+}
+
+/** Return the closed periods with what is outstanding; none if the books cannot be read. */
+export async function readPeriodBalances(partner, signal) {
   const books = await fetchJson(`${serviceUrl()}v1/payments${queryString({ partner })}`, { signal }).catch(() => null);
-  return new Map(books?.periods.map((row) => [`${row.partner} ${row.period}`, row.statement]));
+  return books?.periods ?? [];
 }
 
 /** Return the names of periods that are separated by commas. */

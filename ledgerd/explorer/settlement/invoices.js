@@ -11,7 +11,7 @@ import { periodOf } from "./disputes.js";
 import { controlField, controlValue, runForm, select, signingForm, statusArea, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { amountText, listing, section, tag, utcMinute } from "./parts.js";
-import { periodName, requestSettlement } from "./settlement_api.js";
+import { headlineMoney, periodName, requestSettlement } from "./settlement_api.js";
 
 const TITLE = "Supplier invoices";
 const KINDS = { invoice: "Invoice", calls: "Call file" };
@@ -138,7 +138,7 @@ const checkList = (checks) =>
       checks.map((check) => [
         h("a", { href: viewUrl("settlement/invoices", { check: check.id }) }, daysOf(check)),
         displayName(check.partner),
-        KINDS[check.kind],
+        [KINDS[check.kind], check.invoice_number ? h("span", { class: "second" }, check.invoice_number) : null],
         stateTag(check),
         amountText(check.amount_theirs, check.currency),
         amountText(check.amount_ours, check.currency),
@@ -173,6 +173,19 @@ const sentences = (texts) =>
     texts.map((text) => h("li", null, text)),
   );
 
+function otherInvoicesNote({ other_invoices: others, currency, is_booked: isBooked }) {
+  if (!others.length) return null;
+  const names = others.map(({ number, total }) => `${number} of ${headlineMoney(total, currency)}`);
+  const booked = `The books ${isBooked ? "also" : "already"} have invoice ${names.join(" and invoice ")} for these days.`;
+  return isBooked
+    ? h("p", null, booked)
+    : h(
+        "p",
+        { class: "banner warn" },
+        `${booked} This one has not been accepted. It can replace an accepted invoice, or be owed in addition.`,
+      );
+}
+
 /** `retry` is set while the page still has the file. */
 function resultPanels({ check, outcome }, session, retry, show) {
   if (!check)
@@ -180,11 +193,12 @@ function resultPanels({ check, outcome }, session, retry, show) {
   const findings = outcome?.findings;
   const verdict = findings?.verdict ?? `Difference: ${amountText(check.difference, check.currency)}`;
   const summary = section(
-    `${KINDS[check.kind]} from ${displayName(check.partner)}, ${daysOf(check)}`,
+    `${KINDS[check.kind]}${check.invoice_number ? ` ${check.invoice_number}` : ""} from ${displayName(check.partner)}, ${daysOf(check)}`,
     stateTag(check),
     check.is_booked
       ? h("p", null, h("strong", null, "The invoice has been accepted."), ` Its check says: ${verdict}`)
       : h("p", null, h("strong", null, verdict)),
+    otherInvoicesNote(check),
     h(
       "p",
       { class: "note" },

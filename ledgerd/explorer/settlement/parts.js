@@ -95,12 +95,13 @@ export const creditNotes = ({ bill = [] }) =>
 
 /** Return a sentence for each accepted invoice that is owed instead of the partner's charges on a statement. */
 export const invoiceTexts = ({ period: own, invoices = [] }) =>
-  invoices.map(({ period, reference, currency, total, accepted }) => {
+  invoices.map(({ period, reference, currency, total, accepted, is_additional: isAdditional }) => {
     const invoice = `invoice ${reference} of ${headlineMoney(total, currency)}${period === own ? "" : ` for ${periodName(period)}`}`;
     const owed =
       accepted === total
         ? `The accepted ${invoice} is`
         : `The ${headlineMoney(accepted, currency)} that you accepted of ${invoice} is`;
+    if (isAdditional) return `${owed} owed in addition.`;
     return `${owed} what you owe, instead of the partner's calls and fees on this statement.`;
   });
 

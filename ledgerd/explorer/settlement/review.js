@@ -6,7 +6,7 @@ import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { allows } from "../lib/navigation.js";
 import { displayName, withDisplayNames } from "../lib/service_menu.js";
-import { readStatementNumbers } from "../money/positions.js";
+import { owingText, readPeriodBalances } from "../money/positions.js";
 import {
   headlineAmount,
   isZero,
@@ -50,10 +50,9 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
   const draw = async (review) => {
     const { disputes } = await requestSettlement("/disputes", { signal });
     const proposals = serviceUrl() && review.obstacles.some(lacksTrunk) ? await readProposals(signal) : [];
-    const number =
-      serviceUrl() && review.state === "agreed"
-        ? (await readStatementNumbers(partner, signal)).get(`${partner} ${period}`)
-        : "";
+    const isBooked = serviceUrl() && review.state === "agreed";
+    const balances = isBooked ? (await readPeriodBalances(partner, signal)).filter((row) => row.period === period) : [];
+    const number = balances[0]?.statement;
     shown = review;
     const isReplaced = query.digest && !review.digest.startsWith(query.digest);
     setContent(
@@ -66,7 +65,7 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
               `${query.digest.slice(0, 12)} is not in force. The current statement for the same period is shown instead.`,
           )
         : null,
-      reviewView({ ...review, proposals, number }, disputes, session, async () => {
+      reviewView({ ...review, proposals, number, balances }, disputes, session, async () => {
         isDraft = false;
         history.replaceState(history.state, "", `#/${statementPath(partner, period)}`);
         await draw(await request());
@@ -130,6 +129,7 @@ function reviewView(review, disputes, session, onSigned) {
       ? h(
           "p",
           { class: "lead" },
+          outstandingText(review.balances),
           h("a", { href: serviceUrl() + viewUrl("payments", { partner }) }, "Due date and payments"),
         )
       : null,
@@ -163,6 +163,16 @@ function reviewView(review, disputes, session, onSigned) {
       : null,
     filesPanel(review, session),
   ];
+}
+
+/** Return what is left to pay today. The statement itself never changes. */
+function outstandingText(balances) {
+  const unpaid = balances.filter((row) => row.state !== "paid");
+  if (!unpaid.length) return balances.length ? "Nothing is outstanding for this period now. " : null;
+  return unpaid.map(({ direction, partner, outstanding, currency, state, due_date: due }) => [
+    h("strong", null, `Outstanding now: ${owingText(direction, partner, outstanding, currency)}`),
+    `, ${state === "overdue" ? "which was due on" : "due on"} ${f.dayName(due)}. `,
+  ]);
 }
 
 const neutralText = ({ pays, to, amount, currency }) =>
@@ -229,6 +239,8 @@ function amountsPanel(review, own) {
         ? `You pay ${displayName(partner)}`
         : `${displayName(partner)} pays you`;
   const isCompared = ours.length > 0;
+  // A credit that the statement deducted may have been undone since.
+  const isOwedAgain = (currency) => review.balances.some((row) => row.currency === currency && row.state !== "paid");
   return currencies.map((currency) => {
     const [stated, expected] = [payments, ours].map((side) => owedTo(own, side, currency));
     const gain = sumAmounts([stated, negated(expected)]);
@@ -236,7 +248,9 @@ function amountsPanel(review, own) {
       "section",
       { class: `panel bill ${isCompared ? "" : "single"}`, "aria-label": `Amount to pay in ${currency}` },
       figure(state === "received" ? `${displayName(partner)}'s statement` : "Amount to pay", stated, currency, [
-        payer(stated),
+        isZero(stated) && isOwedAgain(currency)
+          ? "The statement asked for no payment when it was issued"
+          : payer(stated),
         total.length || creditText(review, currency) ? "." : null,
         creditText(review, currency),
         total.length

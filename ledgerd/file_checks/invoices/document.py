@@ -10,7 +10,7 @@ import csv
 import re
 import tempfile
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -66,6 +66,8 @@ class Section:
     title: str = ""
     """The single line of text directly above the header."""
     rows: list[Row] = field(default_factory=list)
+    file: str = ""
+    """The name of its file, if there are several. Each ``Row.part`` begins with it."""
 
 
 class Document(NamedTuple):
@@ -83,18 +85,24 @@ def read_document(files: Files) -> Document:
     has_pdf = False
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder:
         for file in paths:
-            name = file.name if len(paths) > 1 else ""
+            name = name_among(file, paths) if len(paths) > 1 else ""
             try:
                 if is_pdf(file):
                     has_pdf = True
-                    sections += _split(list(_read_pdf(file, name)))
+                    sections += _split(list(_read_pdf(file, name)), name)
                     continue
                 sheets = extract_tables(file, Path(tempfile.mkdtemp(dir=folder)))
                 for title, path in sheets:
-                    sections += _split(list(_read_rows(file, path, f"{name} {title * (len(sheets) > 1)}".strip())))
+                    part = f"{name} {title * (len(sheets) > 1)}".strip()
+                    sections += _split(list(_read_rows(file, path, part)), name)
             except OSError as error:
                 raise access_error(error, file, Path(folder)) from None
     return Document(str(paths[0]), sections, has_pdf)
+
+
+def name_among(file: Path, files: Sequence[Path]) -> str:
+    """Return the name of a file, with its directory if another has the same."""
+    return str(file) if any(other != file and other.name == file.name for other in files) else file.name
 
 
 def _read_pdf(file: Path, name: str) -> Iterator[Row]:
@@ -133,7 +141,7 @@ def _count_numbers(lines: Sequence[str], delimiter: str) -> tuple[int, int]:
     return sum(bool(_NUMBER.fullmatch(cell)) for cell in cells) - unsplit, len(cells)
 
 
-def _split(rows: Sequence[Row]) -> list[Section]:
+def _split(rows: Sequence[Row], file: str) -> list[Section]:
     """Split the rows of a sheet at its headers."""
     sections = [Section()]
     words = list[Row]()
@@ -153,7 +161,7 @@ def _split(rows: Sequence[Row]) -> list[Section]:
         sections[-1].rows += [*words, row]
         words = []
     sections[-1].rows += words
-    return [section for section in sections if section.rows]
+    return [replace(section, file=file) for section in sections if section.rows]
 
 
 def _is_header(row: Row, data: Row, section: Section) -> bool:

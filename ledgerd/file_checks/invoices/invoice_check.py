@@ -247,7 +247,7 @@ def check_invoice(
             adopted.append(better.settled_guess)
         guesses = [*adopted, *(_settle(guess, check, trials) for guess in _open_guesses(check))]
         assumptions = price_guesses(guesses, check.choices, check.totals(), lambda other: trials.run(other).totals)
-        return _result(check, assumptions, find_invoice_number(document))
+        return _result(check, assumptions, find_invoice_number(check.document))
     except BaseException:
         check.files.close()
         raise

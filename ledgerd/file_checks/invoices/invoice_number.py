@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import Final
 
 from ledgerd.file_checks.invoices.document import Document
@@ -21,6 +21,8 @@ _TITLED: Final = re.compile(rf"(?<!\w){_INVOICE}[\s:]+(?![0-9]{{1,2}}(?:st|nd|rd
 """Matches "Invoice 77", but not "Invoice 1 December" or "Invoice 1 of 3"."""
 _GROUP: Final = re.compile(r" (?:[/-] |[A-Z]{1,2} )?[A-Z]{0,3}(?P<digits>[0-9]{1,10})[A-Z]?(?![\w/-]|[.,:][0-9])")
 _GROUP_DIGITS_MIN: Final = 3
+_VERSION: Final = re.compile(r" (?:[/-] )?[A-Z]{1,2}(?=\.?$|  |[,;)]|\. | (?i:dated?|datum|of|for|vom|du|period)\b)")
+"""The letter of a corrected or further invoice, as in "0042 A"."""
 _UNIT: Final = re.compile(r" ?(?:[€$£%]|(?:EUR|USD|GBP|CHF|calls|min(?:utes)?)\b)| [0-9]{3}[.,][0-9]")
 """Shows that the digits before it are an amount."""
 _ONLY_LABEL: Final = re.compile(rf"{_LABEL}:?", re.IGNORECASE)
@@ -36,9 +38,15 @@ _DATE_OR_AMOUNT: Final = re.compile(
 
 
 def find_invoice_number(document: Document | ElectronicDocuments) -> str:
-    """Return the number, or those of several electronic invoices; empty if the invoice states none."""
+    """Return the number, or those of several invoices; empty if the invoice states none."""
     if isinstance(document, ElectronicDocuments):
         return ", ".join(invoice.number for invoice in document.invoices if not invoice.is_credit_note)
+    files = groupby(document.sections, key=lambda section: section.file)
+    numbers = (_find_in_file(document._replace(sections=list(sections))) for _, sections in files)
+    return ", ".join(dict.fromkeys(filter(None, numbers)))
+
+
+def _find_in_file(document: Document) -> str:
     rows = list(_list_rows(document))
     texts = ["  ".join(filter(None, cells)) for cells in rows]
     for above, below in pairwise(rows):
@@ -77,4 +85,5 @@ def _further_groups(rest: str) -> str:
         if not is_number or _UNIT.match(after):
             break
         groups += match[0]
-    return groups
+    version = _VERSION.match(rest, len(groups))
+    return groups + version[0] if version else groups

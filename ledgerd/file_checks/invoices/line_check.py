@@ -81,6 +81,7 @@ from ledgerd.file_checks.invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_C
 from ledgerd.file_checks.invoices.period_choice import OTHER_PERIOD_HINT, HourSums, choose_period, span_of
 from ledgerd.file_checks.invoices.totals import reconcile
 from ledgerd.file_checks.invoices.traffic import traffic_guesses
+from ledgerd.file_checks.invoices.versions import version_guesses, without_replaced
 from ledgerd.file_checks.verdict.assumptions import Totals
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.rating.decks.destination_names import parse_destination_name
@@ -154,6 +155,7 @@ class LineCheck:
 
     Attributes:
         files: our rated calls, or the comparison of both carriers' calls.
+        document: the invoice, without any files that another replaces.
         period: the first and last day of the calls that are compared, or None if all are.
         zone: the time zone of the invoice's days.
         invoice_lines: all lines of the invoice.
@@ -173,7 +175,8 @@ class LineCheck:
         self._base = "theirs" if inputs.theirs else "ours"
         """The side with which the lines are compared. The supplier's calls are what the invoice was made from."""
         try:
-            self._pair_lines(inputs.invoice)
+            self.document = without_replaced(inputs.invoice, choices)
+            self._pair_lines(self.document)
         except BaseException:
             self.files.close()
             raise
@@ -320,6 +323,7 @@ class LineCheck:
     def guesses(self) -> list[Guess]:
         """Return the choices between plausible readings that were made, in any of the files."""
         return [
+            *version_guesses(self.document, self.invoice_lines, self.choices),
             *self.files.guesses(),
             *self._period_guesses,
             *self.invoice.guesses(self.invoice_lines, self.reconciliation),

@@ -101,6 +101,8 @@ class Choices(DeckChoices, frozen=True, kw_only=True, omit_defaults=True, forbid
     invoice_timezone: str = ""
     include_lines: tuple[str, ...] = ()
     exclude_lines: tuple[str, ...] = ()
+    replaced_invoice: tuple[str, ...] = ()
+    added_invoice: tuple[str, ...] = ()
 
     # Matching and resources.
     talk_tolerance: float = 2.0

@@ -23,7 +23,7 @@ from ledgerd.base.tables.guesses import OptionValue
 from ledgerd.file_checks.verdict.choices import Choices
 
 PROFILE_BYTES_MAX: Final = 64 * 1024
-NOT_SAVED: Final = ("period", "memory_mib")
+NOT_SAVED: Final = ("period", "memory_mib", "replaced_invoice", "added_invoice")
 """Choices that belong to one check, not to the supplier."""
 _LETTER: Final = "letter"
 _DECKS: Final = "decks"

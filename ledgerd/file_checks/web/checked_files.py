@@ -22,6 +22,7 @@ from ledgerd.file_checks.invoices.invoice_check import InvoiceCheck, check_invoi
 from ledgerd.file_checks.invoices.line_check import CALL_REASONS
 from ledgerd.file_checks.invoices.other_charges import OtherCharges
 from ledgerd.file_checks.invoices.report import invoice_report
+from ledgerd.file_checks.invoices.versions import SEVERAL_INVOICES
 from ledgerd.file_checks.verdict.assumptions import Assumption
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.report import Report
@@ -144,6 +145,11 @@ class CheckedFiles:
         """Return whether the files describe the same calls, without which there is nothing to put to the supplier."""
         comparison = self.files if isinstance(self.files, Comparison) else None
         return TRAFFIC not in self.open_subjects and not (comparison and are_unrelated(comparison))
+
+    @property
+    def has_letter(self) -> bool:
+        """Return whether a letter can be written. One about two versions of an invoice would dispute their sum."""
+        return self.is_same_traffic and SEVERAL_INVOICES not in self.open_subjects
 
     @property
     def their_label(self) -> str:

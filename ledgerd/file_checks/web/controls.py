@@ -93,6 +93,8 @@ def page_controls() -> list[Control]:
         Control("invoice_timezone", "invoice", "Invoice time zone", values=zones),
         Control("include_lines", "invoice", "Lines to count as calls", "list", example="Text on the line"),
         Control("exclude_lines", "invoice", "Lines that are not calls", "list", example="e.g. rental, SMS"),
+        Control("replaced_invoice", "invoice", "Files that another replaces", "list", example="e.g. first.pdf"),
+        Control("added_invoice", "invoice", "Files to add up", "list", example="e.g. a.pdf, b.pdf"),
         Control("period", "ours", "Period", "period"),
         Control("switch", "ours", "Switch", values=_switches()),
         Control("timezone", "ours", "Time zone", values=zones),

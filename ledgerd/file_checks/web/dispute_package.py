@@ -28,7 +28,7 @@ _USAGE_NAMES: Final = ("calls", "minutes", "amount")
 
 def write_package(checked: CheckedFiles, details: WritePackage, path: Path) -> None:
     """Write the dispute package. Raises ConfigError."""
-    if not checked.is_same_traffic:
+    if not checked.has_letter:
         raise ConfigError(
             "no letter can be written, because the files may not describe the same calls",
             hint="Resolve the open questions, and check the files again",

@@ -93,7 +93,7 @@ def describe_findings(checked: CheckedFiles) -> Findings:
         lines_title="Invoice lines" if checked.has_invoice else "Destinations",
         line_names=_line_names(checked),
         lines=[_page_line(checked, line) for line in checked.lines],
-        has_package=checked.is_same_traffic,
+        has_package=checked.has_letter,
         package_note=_package_note(checked),
         invoice_number=checked.invoice_number,
     )
@@ -229,7 +229,7 @@ def describe_reasons(line: Line, decimals: int) -> list[str]:
 
 
 def _package_note(checked: CheckedFiles) -> str:
-    if not checked.is_same_traffic:
+    if not checked.has_letter:
         return "No letter can be written, because the files may not describe the same calls. See the open questions."
     differing = format_count(len(checked.disputed), "line" if checked.has_invoice else "destination")
     charges = checked.other_charges

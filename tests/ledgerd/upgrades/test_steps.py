@@ -84,3 +84,11 @@ def test_only_questions_about_undeclared_terms_cease_to_stop_a_closing(carrier):
     convert_directory(carrier)
     assert [question.stops_closing for question in profile.read().decks["outgoing"].questions] == [False, True]
     assert read_format(carrier.path) == FORMAT_VERSION
+
+
+def test_a_damaged_file_does_not_keep_the_number_of_an_earlier_format(carrier):
+    """The service writes the present format in any case, which release 1.9 must then refuse."""
+    write_format(carrier.path, 1)
+    carrier.books.write_text("{")
+    convert_directory(carrier)
+    assert read_format(carrier.path) == FORMAT_VERSION > 1

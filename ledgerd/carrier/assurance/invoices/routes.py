@@ -25,6 +25,7 @@ from ledgerd.carrier.assurance.invoices.checking import (
     SupplierFile,
     check_file,
 )
+from ledgerd.carrier.backoffice.payments.booked_checks import with_bookings
 from ledgerd.carrier.backoffice.payments.money_routes import MONEY
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.installation.invoice_checks import FINDINGS, PACKAGE, CheckSummary, StoredChecks
@@ -61,14 +62,17 @@ def _find_check(request: web.Request) -> tuple[Chain, CheckSummary]:
     return chain, check
 
 
-def _with_booking(request: web.Request, check: CheckSummary) -> CheckSummary:
+def _list_checks(request: web.Request) -> list[CheckSummary]:
+    checks = StoredChecks(_runner_of(request).chain.settlement).read()
     try:
-        can_be_booked = check.state == "disputed" or (check.kind == "invoice" and check.state != "superseded")
-        is_booked = can_be_booked and request.app[MONEY].has_accepted_invoice(check)
+        return with_bookings(checks, request.app[MONEY].books.read())
     except StoreError:
         # Damaged books are reported on the start page, and must not hide the checks.
-        return check
-    return msgspec.structs.replace(check, is_booked=is_booked)
+        return checks
+
+
+def _with_booking(request: web.Request, check: CheckSummary) -> CheckSummary:
+    return next((each for each in _list_checks(request) if each.id == check.id), check)
 
 
 async def _check(request: web.Request, asked: CheckSettings, file: SupplierFile, actor: str) -> CheckResult:
@@ -125,9 +129,9 @@ async def post_upload_check(request: web.Request) -> UploadState:
 async def get_checks(request: web.Request) -> CheckList:
     """Return the checks on a chain."""
     request.app[SERVICE].tokens.require(request, "settle-read")
-    checks = StoredChecks(_runner_of(request).chain.settlement).read()
+    checks = _list_checks(request)
     _, partner = request.app[SERVICE].find_chain(request.match_info["chain"])
-    return CheckList([_with_booking(request, check) for check in reversed(checks) if partner in {"", check.partner}])
+    return CheckList([check for check in reversed(checks) if partner in {"", check.partner}])
 
 
 async def get_check(request: web.Request) -> CheckResult:

@@ -20,6 +20,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.base.tables.rendering import render_csv, render_workbook
+from ledgerd.carrier.backoffice.payments.booked_checks import describe_invoice
 from ledgerd.carrier.backoffice.payments.journal_routes import WORKBOOK, check_range, download
 from ledgerd.carrier.backoffice.payments.money_routes import (
     MONEY,
@@ -28,7 +29,13 @@ from ledgerd.carrier.backoffice.payments.money_routes import (
     check_partner,
     reverse_entry,
 )
-from ledgerd.carrier.billing.books.account_statement import STATEMENT_COLUMNS, make_statement, statement_rows
+from ledgerd.carrier.billing.books.account_statement import (
+    INTERNAL_ROW,
+    STATEMENT_COLUMNS,
+    list_for_partner,
+    make_statement,
+    statement_rows,
+)
 from ledgerd.carrier.billing.books.adjustments import (
     booked_cost,
     make_adjustment,
@@ -38,8 +45,9 @@ from ledgerd.carrier.billing.books.adjustments import (
 )
 from ledgerd.carrier.billing.books.balances import compute_balances
 from ledgerd.carrier.billing.books.books import CarrierBooks
+from ledgerd.carrier.billing.books.invoices import accepted_invoices, warn_of_credit_notes
 from ledgerd.carrier.billing.books.monthly_fees import end_fee, last_days, start_fee
-from ledgerd.carrier.billing.books.movements import entry_movement
+from ledgerd.carrier.billing.books.movements import entry_movement, list_movements
 from ledgerd.carrier.billing.books.records import Entry, MonthlyFee, masked_reference
 from ledgerd.carrier.billing.books.replay import AccountKey
 from ledgerd.carrier.billing.books.requests import EntryRequest, MonthlyFeeRequest, ShortText, choose_currency
@@ -47,7 +55,7 @@ from ledgerd.carrier.billing.books.views import HeldAmount, MonthlyFeeView, OwnF
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_query
 from ledgerd.rating.currencies import format_money
-from ledgerd.rating.periods import EPOCH, format_period, parse_period_days, period_of
+from ledgerd.rating.periods import EPOCH, Days, format_period, parse_period_days, period_of
 
 
 class RecordedEntry(msgspec.Struct, frozen=True):
@@ -91,6 +99,7 @@ class _Range(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 class _ExportQuery(_Range, frozen=True):
     format: Literal["csv", "xlsx"] = "csv"
+    internal: bool = False
 
 
 class _FigureQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -133,7 +142,14 @@ def _list_fees(books: CarrierBooks, partner: str) -> list[MonthlyFeeView]:
     ]
 
 
-async def _read_statement(request: web.Request, query: _Range) -> StatementOfAccount:
+def _describe_held(books: CarrierBooks, account: AccountKey, days: Days, amount: int) -> HeldAmount:
+    numbers = [
+        invoice.reference for invoice in accepted_invoices(books.entries_in_force, account, days) if invoice.held
+    ]
+    return HeldAmount(format_period(days), account.currency, format_money(amount, account.currency), numbers)
+
+
+async def _read_statement(request: web.Request, query: _Range, *, is_for_partner: bool = False) -> StatementOfAccount:
     keeper = request.app[MONEY]
     partner = request.match_info["partner"]
     check_partner(request, partner)
@@ -144,11 +160,14 @@ async def _read_statement(request: web.Request, query: _Range) -> StatementOfAcc
     unrelated = {name for name, runner in chains.items() if runner.partners and partner not in runner.partners}
     days = (query.first_day - EPOCH).days, (query.last_day - EPOCH).days
     numbers = keeper.statement_numbers()
+    titles = (runner.listings[partner].title for runner in chains.values() if partner in runner.listings)
+    movements = list(list_for_partner(books, partner, next(titles, ""))) if is_for_partner else list_movements(books)
+    accounts = [AccountKey(partner, currency) for currency in keeper.currencies(partner)]
     return StatementOfAccount(
         partner=partner,
-        currencies=[make_statement(books, partner, currency, days, numbers) for currency in keeper.currencies(partner)],
+        currencies=[make_statement(books, movements, account, days, numbers) for account in accounts],
         held=[
-            HeldAmount(format_period(period), account.currency, format_money(amount, account.currency))
+            _describe_held(books, account, period, amount)
             for (account, period), amount in sorted(compute_balances(books, now_ms() // DAY_MS).held.items())
             if account.partner == partner
         ],
@@ -169,15 +188,15 @@ async def get_statement_file(request: web.Request) -> web.Response:
     """Return the statement of account as a file."""
     request.app[SERVICE].tokens.require(request, "settle-read")
     query = read_query(request, _ExportQuery)
-    statement = await _read_statement(request, query)
+    statement = await _read_statement(request, query, is_for_partner=not query.internal)
     if problems := statement.problems:
         raise ServiceDown(f"the statement may be incomplete: {problems[0].text}", where=problems[0].chain)
-    rows = statement_rows(statement.currencies)
+    rows = [*([INTERNAL_ROW] if query.internal else []), *statement_rows(statement.currencies)]
     if query.format == "csv":
         body = render_csv(STATEMENT_COLUMNS, rows)
     else:
         body = await asyncio.to_thread(render_workbook, "Statement of account", STATEMENT_COLUMNS, rows)
-    return download(body, f"account-{statement.partner}", query.format)
+    return download(body, f"account-{statement.partner}{'-internal' if query.internal else ''}", query.format)
 
 
 async def get_own_figure(request: web.Request) -> OwnFigure:
@@ -190,9 +209,12 @@ async def get_own_figure(request: web.Request) -> OwnFigure:
     await keeper.refresh()
     books = keeper.books.read()
     with as_invalid_input():
-        currency = choose_currency(query.currency, keeper.currencies(partner))
-        cost = booked_cost(books, AccountKey(partner, currency), parse_period_days(query.period))
-    return OwnFigure(currency, *(format_money(amount, currency) for amount in (cost.calls, cost.fees, sum(cost))))
+        account = AccountKey(partner, choose_currency(query.currency, keeper.currencies(partner)))
+        days = parse_period_days(query.period)
+        cost = booked_cost(books, account, days)
+    calls, fees, total = (format_money(amount, account.currency) for amount in (cost.calls, cost.fees, sum(cost)))
+    invoices = list(map(describe_invoice, accepted_invoices(books.entries_in_force, account, days)))
+    return OwnFigure(account.currency, calls=calls, fees=fees, total=total, invoices=invoices)
 
 
 async def post_entry(request: web.Request) -> RecordedEntry:
@@ -211,6 +233,7 @@ async def post_entry(request: web.Request) -> RecordedEntry:
         )
     recorded = _describe_entry(keeper.book_due_entries(), entry, asked.reference, is_new=is_new)
     warnings = warn_of_unbooked_invoice(entry, keeper.disputed_invoices(asked.partner))
+    warnings += warn_of_credit_notes(keeper.books.read(), entry)
     return msgspec.structs.replace(recorded, warnings=[*recorded.warnings, *warnings])
 
 
@@ -281,6 +304,7 @@ BOOKS_ROUTES: Final = (
         parameters=[
             *_STATEMENT_PARAMETERS,
             Parameter("format", Literal["csv", "xlsx"], "The file format.", default="csv"),
+            Parameter("internal", bool, "Include your reasons and mistakes. Not for the partner.", default=False),
         ],
         responses={200: Content(Binary, "See docs/settle/books.md.", media_types=["text/csv", WORKBOOK])},
         roles=["settle-read"],

@@ -18,6 +18,7 @@ import msgspec
 from ledger.errors import LedgerError, StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.carrier.backoffice.payments.booked_checks import with_bookings
 from ledgerd.carrier.billing.accounts.follower import AccountFollower
 from ledgerd.carrier.billing.books.balances import Balances, compute_balances
 from ledgerd.carrier.billing.books.books import CarrierBooks
@@ -166,7 +167,7 @@ class MoneyKeeper:
 
     def _unbooked_disputes(self, chain: str) -> list[CheckSummary]:
         checks = StoredChecks(Chain(self._service.carrier, chain).settlement).read()
-        return [check for check in open_disputes(checks) if not self.has_accepted_invoice(check)]
+        return [check for check in open_disputes(with_bookings(checks, self.books.read())) if not check.is_booked]
 
     def disputed_invoices(self, partner: str) -> list[DisputedInvoice]:
         """Return a supplier's disputed invoices that are not in the books."""
@@ -182,22 +183,11 @@ class MoneyKeeper:
                 currency=check.currency,
                 total=check.net_total or check.amount_theirs,
                 difference=check.claim,
+                number=check.invoice_number,
             )
             for check in disputes
             if check.partner == partner and check.kind == "invoice"
         ]
-
-    def has_accepted_invoice(self, check: CheckSummary) -> bool:
-        """Return whether the books have an invoice for a check's days. Then only what is held back is in doubt."""
-        first = (check.first_day - EPOCH).days
-        last = (check.last_day - EPOCH).days
-        invoiced_days = {
-            day
-            for entry in self.books.read().entries_in_force
-            if (entry.kind, entry.partner, entry.currency) == ("invoice", check.partner, check.currency)
-            for day in range(entry.periods[0][0], entry.periods[0][1] + 1)
-        }
-        return invoiced_days.issuperset(range(first, last + 1))
 
     def statement_numbers(self) -> dict[str, str]:
         """Return the number of each statement in the books, by digest. Raises StoreError."""

@@ -22,15 +22,16 @@ from ledgerd.base.schemas.types import MemberName
 from ledgerd.carrier.backoffice.payments.money import MoneyKeeper
 from ledgerd.carrier.billing.books.adjustments import make_reversal
 from ledgerd.carrier.billing.books.books import TERM_DAYS_MAX, CarrierBooks
+from ledgerd.carrier.billing.books.payment_terms import list_due_changes, sparing_closed
 from ledgerd.carrier.billing.books.payments import make_payment
 from ledgerd.carrier.billing.books.positions import describe_payment, describe_periods, list_on_account, list_unstated
 from ledgerd.carrier.billing.books.records import Entry, PaymentTerm, TermStart
 from ledgerd.carrier.billing.books.requests import Author, PaymentRequest, ShortText
-from ledgerd.carrier.billing.books.views import MoneyOverview, PaymentEntry, PaymentList
+from ledgerd.carrier.billing.books.views import DueDateChange, MoneyOverview, PaymentEntry, PaymentList
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.carrier.service.own_chain import has_own_account
-from ledgerd.rating.periods import EPOCH, format_period
+from ledgerd.rating.periods import EPOCH, format_period, parse_period_days
 
 MONEY: Final = web.AppKey("money", MoneyKeeper)
 
@@ -41,6 +42,8 @@ class RecordedPayment(msgspec.Struct, frozen=True):
     payment: PaymentEntry
     is_new: bool
     """False if the payment had already been recorded."""
+    is_lookalike: bool = False
+    """Another request has recorded the same details. If this is a second payment, repeat it with `another`."""
 
 
 class ReversalRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -59,11 +62,15 @@ class TermsRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     days: Annotated[int, msgspec.Meta(ge=0, le=TERM_DAYS_MAX)]
     """How many days after its last day, or after its closing, a period is due."""
     first_day: date | None = None
-    """The terms apply to periods that end on or after this day. Defaults to all periods."""
+    """The terms apply to periods that end on or after this day. Closed periods keep their due dates."""
     person: ShortText = ""
     """Who sets the terms, if the token is shared."""
     counts_from: TermStart = "period_end"
     """`closing` is only for a partner without ledgerd."""
+    closed_periods: list[str] = []
+    """The closed or agreed periods whose due dates change too, e.g. `2027-01`."""
+    due_dates: list[DueDateChange] = []
+    """Only in the response: the closed periods whose due date has changed, and the unpaid ones that keep another."""
 
 
 def add_money(app: web.Application) -> None:
@@ -105,7 +112,7 @@ async def get_payments(request: web.Request) -> PaymentList:
     balances = keeper.balances(books, today)
     numbers = keeper.statement_numbers()
     by_period = {(each.partner, format_period(each.days)): numbers[each.digest] for each in books.periods_in_force}
-    periods = describe_periods(debt for debt in reversed(balances.debts) if partner in {"", debt.partner})
+    periods = describe_periods(books, (debt for debt in reversed(balances.debts) if partner in {"", debt.partner}))
     terms = {name: books.term(name, today) for name in partners if partner in {"", name}}
     return PaymentList(
         periods=[replace(each, statement=by_period.get((each.partner, each.period), "")) for each in periods],
@@ -141,7 +148,10 @@ async def post_payment(request: web.Request) -> RecordedPayment:
     open_periods = keeper.open_periods()
     with as_invalid_input():
         payment, is_new = keeper.books.enter(lambda books: make_payment(books, asked, author, currencies, open_periods))
-    return RecordedPayment(describe_payment(keeper.books.read(), payment), is_new)
+    is_retry = asked.request_id == payment.request_id != ""
+    return RecordedPayment(
+        describe_payment(keeper.books.read(), payment), is_new, is_lookalike=not (is_new or is_retry)
+    )
 
 
 async def reverse_entry(request: web.Request, entry: Entry, asked: ReversalRequest, token: str) -> CarrierBooks:
@@ -184,8 +194,17 @@ async def post_terms(request: web.Request) -> TermsRequest:
         actor=actor,
         time_ms=time_ms,
     )
-    request.app[MONEY].books.append(lambda _: [term])
-    return asked
+    keeper = request.app[MONEY]
+    # The books may lack the latest closing.
+    await keeper.refresh()
+    books = keeper.books.read()
+    with as_invalid_input():
+        term = sparing_closed(books, term, list(map(parse_period_days, asked.closed_periods)))
+    keeper.books.append(lambda _: [term])
+    debts = keeper.balances(books, time_ms // DAY_MS).debts
+    unpaid = {format_period(debt.days) for debt in debts if debt.partner == partner and debt.outstanding}
+    changes = list_due_changes(books, term, keeper.statement_numbers())
+    return replace(asked, due_dates=[each for each in changes if each.is_changed or each.period in unpaid])
 
 
 MONEY_ROUTES: Final = (

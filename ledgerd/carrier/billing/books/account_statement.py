@@ -4,24 +4,53 @@ from __future__ import annotations
 
 import datetime as dt
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Final
 
 from ledgerd.carrier.billing.books.books import CarrierBooks
-from ledgerd.carrier.billing.books.movements import NO_NUMBERS, Group, Movement, format_periods, list_movements
+from ledgerd.carrier.billing.books.movements import (
+    NO_NUMBERS,
+    REVERSAL_SUFFIX,
+    Group,
+    Movement,
+    format_periods,
+    list_movements,
+    reference_for_partner,
+    text_for_partner,
+)
+from ledgerd.carrier.billing.books.replay import AccountKey, find_unstated_mistakes
 from ledgerd.carrier.billing.books.views import AccountLine, CurrencyStatement
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import Days, format_day
 
 STATEMENT_COLUMNS: Final = ("date", "description", "period", "reference", "currency", "debit", "credit", "balance")
+INTERNAL_ROW: Final = (None, "Internal copy: do not send it to the partner", "", "", "", None, None, None)
+
+
+def list_for_partner(books: CarrierBooks, partner: str, title: str = "") -> Iterator[Movement]:
+    """Yield a partner's movements as its statements have them: without our reasons, and the mistakes that none had.
+
+    A mistake and its reversal count on the same day, so all balances stay the same. title: its display name.
+    """
+    unstated = find_unstated_mistakes(books)
+    for movement in list_movements(books):
+        entry_id = movement.id.removesuffix(REVERSAL_SUFFIX)
+        if movement.partner == partner and entry_id not in unstated:
+            reference = reference_for_partner(movement, is_mistake=books.is_mistake(entry_id))
+            yield movement._replace(text=text_for_partner(movement, title), reference=reference)
 
 
 def make_statement(
-    books: CarrierBooks, partner: str, currency: str, days: Days, numbers: Mapping[str, str] = NO_NUMBERS
+    books: CarrierBooks,
+    movements: Iterable[Movement],
+    account: AccountKey,
+    days: Days,
+    numbers: Mapping[str, str] = NO_NUMBERS,
 ) -> CurrencyStatement:
-    """Return the statement of account for a range of days."""
-    own = [each for each in list_movements(books) if (each.partner, each.currency) == (partner, currency)]
+    """Return the statement of account for a range of days. movements: all, or those that the partner may read."""
+    currency = account.currency
+    own = [each for each in movements if (each.partner, each.currency) == account]
     own.sort(key=lambda movement: (movement.effective_day, movement.group != "opening"))
     brought_forward = sum(movement.amount for movement in own if movement.effective_day < days[0])
     balance = brought_forward

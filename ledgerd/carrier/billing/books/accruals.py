@@ -1,7 +1,8 @@
 """Moves revenue and cost from the month of their statement to the month of the calls.
 
 For example, the week to 4 February bills 70, of which 30 is for January. The statement's entry keeps its 70. An accrual
-adds 30 on 31 January, and its release takes 30 off on 4 February. So no exported entry ever changes.
+adds 30 on 31 January, and its release takes 30 off on 4 February. So no exported entry ever changes. Both go to an
+account of their own, because the partner owes nothing before the statement.
 
 Source: docs/settle/books.md, "Calls of another month".
 """
@@ -30,8 +31,10 @@ def list_accruals(books: CarrierBooks) -> Iterator[Movement]:
         is_in_force = period.superseded_day is None
         amounts = _sum_by_month(period, billed if is_in_force else dict(billed))
         for (day, role), amount in sorted(amounts.items()):
-            for movement in _accrue(charge_movement(books, period, role, amount), day):
+            charge = charge_movement(books, period, role, amount)
+            for movement in _accrue(charge, day, has_own_account=period.has_accrual_account):
                 yield from with_reversal(movement, period)
+    booked_since = {(period.partner, period.days) for period in books.periods_in_force if period.has_accrual_account}
     for cost in list_invoiced_costs(books):
         # The invoice has already put this cost into its own month.
         invoice = entry_movement(books, cost.invoice)
@@ -42,7 +45,9 @@ def list_accruals(books: CarrierBooks) -> Iterator[Movement]:
             amount=cost.amount,
             effective_day=cost.days[1],
         )
-        yield from _accrue(offset, month_end(invoice.effective_day))
+        # An earlier release can have exported this only if it had both the invoice and the later period.
+        has_own_account = cost.invoice.has_accrual_account or (invoice.partner, cost.days) in booked_since
+        yield from _accrue(offset, month_end(invoice.effective_day), has_own_account=has_own_account)
 
 
 def _sum_by_month(period: BilledPeriod, billed: _SplitMonths) -> Counter[tuple[int, AccountRole]]:
@@ -68,10 +73,11 @@ def _sum_by_month(period: BilledPeriod, billed: _SplitMonths) -> Counter[tuple[i
     return amounts
 
 
-def _accrue(part: Movement, last_day: int) -> Iterator[Movement]:
+def _accrue(part: Movement, last_day: int, *, has_own_account: bool) -> Iterator[Movement]:
     """Yield the movements that shift a part of a statement to the month that ends on ``last_day``."""
     if part.amount and last_day != month_end(part.effective_day):
         month = format_period(period_of(last_day, "month"))
+        part = part._replace(account="accruals" if has_own_account else "partner")
         name = f"{part.id}-{month}"
         text = f"for {month}: {part.text}"
         yield part._replace(id=f"{name}-accrual", text=f"Accrual {text}", effective_day=last_day)

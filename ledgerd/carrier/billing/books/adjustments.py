@@ -13,6 +13,7 @@ from ledger.texts import Setting
 from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
 from ledgerd.carrier.billing.books.balances import Balances, compute_balances
 from ledgerd.carrier.billing.books.books import CarrierBooks
+from ledgerd.carrier.billing.books.invoices import ADDITIONAL, REPLACES, InvoicePlace, accepted_invoices, place_invoice
 from ledgerd.carrier.billing.books.records import FEES_AND_NOTES, Entry, Party, Reversal, Share, masked_reference
 from ledgerd.carrier.billing.books.replay import AccountKey
 from ledgerd.carrier.billing.books.requests import (
@@ -50,6 +51,7 @@ class _Effect(NamedTuple):
     face_amount: int
     on_balance: int
     on_held: int = 0
+    place: InvoicePlace = InvoicePlace()
 
 
 class BookedCost(NamedTuple):
@@ -83,6 +85,8 @@ def make_adjustment(
     days = _period_of(request, day)
     if request.hold_back and request.kind != "invoice":
         raise ConfigError("only a part of an invoice can be held back", where=_HOLD_BACK)
+    if (request.replaces or request.additional) and request.kind != "invoice":
+        raise ConfigError("applies only to an invoice", where=REPLACES if request.replaces else ADDITIONAL)
     adjuster = _Adjuster(books, request, account, compute_balances(books, author.today, open_periods))
 
     def has_same_details(entry: Entry) -> bool:
@@ -107,6 +111,9 @@ def make_adjustment(
         creditor=creditor,
         reference=reference,
         request_id=request.request_id,
+        is_additional=effect.place.is_additional,
+        replaces=effect.place.replaced.id if effect.place.replaced else "",
+        has_accrual_account=request.kind == "invoice",
         actor=author.actor,
         time_ms=author.time_ms,
     )
@@ -252,15 +259,16 @@ class _Adjuster:
         return _Effect(amount, on_balance=-amount if left > 0 else amount)
 
     def _invoice(self, days: Days) -> _Effect:
-        for entry in self._entries:
-            if entry.kind == "invoice" and overlaps(entry.periods[0], days):
-                problem = f"an invoice for {format_period(entry.periods[0])} has already been accepted"
-                raise ConfigError(problem, where=PERIOD, hint="Reverse that entry first")
+        place = place_invoice(accepted_invoices(self._entries, self._account, days), self._request, days)
+        if place.replaced is not None:
+            _require_untouched(place.replaced, self._entries, self._balances)
+            if place.replaced.periods != [days]:
+                _require_no_additional(place.replaced, self._entries)
         invoiced = self._stated_amount()
-        own_figure = sum(booked_cost(self._books, self._account, days))
+        own_figure = 0 if place.is_additional else sum(booked_cost(self._books, self._account, days))
         held = self.amount_to_hold(invoiced, own_figure)
         accepted = invoiced - held
-        return _Effect(invoiced, on_balance=own_figure - accepted, on_held=held)
+        return _Effect(invoiced, on_balance=own_figure - accepted, on_held=held, place=place)
 
     def _release(self, days: Days) -> _Effect:
         amount = self._amount_up_to(self._balances.held.get((self._account, days), 0), "held back for this period")
@@ -283,9 +291,21 @@ def booked_cost(books: CarrierBooks, account: AccountKey, days: Days) -> BookedC
     return BookedCost(calls=sum(period.cost for period in periods) - invoiced_earlier, fees=for_fees)
 
 
-def accepted_invoices(entries: Iterable[Entry], account: AccountKey) -> list[Entry]:
-    """Return the supplier's invoices among some entries."""
-    return [entry for entry in entries if entry.kind == "invoice" and (entry.partner, entry.currency) == account]
+def _require_untouched(invoice: Entry, entries: Sequence[Entry], balances: Balances) -> None:
+    """Raise ConfigError if a part of what an invoice holds back may have been credited or released."""
+    account = AccountKey(invoice.partner, invoice.currency)
+    days = invoice.periods[0]
+    first_held = sum(other.held for other in accepted_invoices(entries, account, days))
+    if invoice.held and balances.held.get((account, days), 0) != first_held:
+        raise ConfigError("a credit note or release refers to this invoice", hint="Reverse that entry first")
+
+
+def _require_no_additional(invoice: Entry, entries: Sequence[Entry]) -> None:
+    """Raise ConfigError if our own figure would come back beside an invoice that is owed in full."""
+    for other in accepted_invoices(entries, AccountKey(invoice.partner, invoice.currency), invoice.periods[0]):
+        if other.is_additional and not invoice.is_additional:
+            hint = "Reverse that one first, or replace this one by an invoice for the same period"
+            raise ConfigError(f"invoice {other.reference} is owed in addition to this one", hint=hint)
 
 
 def _invoice_that_replaced(books: CarrierBooks, entry: Entry) -> Entry | None:
@@ -295,7 +315,8 @@ def _invoice_that_replaced(books: CarrierBooks, entry: Entry) -> Entry | None:
     later_entries = books.entries_in_force[books.entries_in_force.index(entry) :]
     invoices = accepted_invoices(later_entries, AccountKey(entry.partner, entry.currency))
     _, fee_day = entry.periods[0]
-    return next((invoice for invoice in invoices if is_within((fee_day, fee_day), invoice.periods[0])), None)
+    replacing = (invoice for invoice in invoices if not invoice.is_additional)
+    return next((invoice for invoice in replacing if is_within((fee_day, fee_day), invoice.periods[0])), None)
 
 
 def make_reversal(
@@ -310,9 +331,8 @@ def make_reversal(
     if entry.kind == "invoice_offset":
         raise ConfigError("this entry follows from an accepted invoice", hint="Reverse that invoice instead")
     if entry.kind == "invoice":
-        key = AccountKey(entry.partner, entry.currency), entry.periods[0]
-        if compute_balances(books, author.today).held.get(key, 0) != entry.held:
-            raise ConfigError("a credit note or release refers to this invoice", hint="Reverse that entry first")
+        _require_untouched(entry, books.entries_in_force, compute_balances(books, author.today))
+        _require_no_additional(entry, books.entries_in_force)
     if (invoice := _invoice_that_replaced(books, entry)) is not None:
         problem = f"the accepted invoice for {format_period(invoice.periods[0])} has replaced this fee"
         raise ConfigError(problem, hint="Reverse the invoice first, or enter the supplier's credit note")

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from ledgerd.carrier.billing.books.books import CarrierBooks
-from ledgerd.carrier.billing.books.replay import AccountKey, replay_books
+from ledgerd.carrier.billing.books.replay import AccountKey, UsedCredit, replay_books
 from ledgerd.rating.periods import Days
 
 PeriodKey = tuple[AccountKey, Days]
@@ -26,6 +26,7 @@ class Debt(NamedTuple):
     is_overdue: bool
     awaits_statement: bool = False
     """It has only fees and notes that will be due with a statement that is not closed yet."""
+    credits: tuple[UsedCredit, ...] = ()
 
 
 class Balances(NamedTuple):
@@ -69,11 +70,20 @@ def settle_debts(books: CarrierBooks, today: int, awaiting: Collection[str]) -> 
     accounts = replay_books(books, awaiting)
     debts = []
     for (partner, currency), account in accounts.items():
-        for days, billed, outstanding in account.list_items():
+        for days, billed, outstanding, used_credits in account.list_items():
             due_day = books.due_day(partner, days)
             is_overdue = outstanding != 0 and due_day < today
             debts.append(
-                Debt(due_day, partner, days, currency, billed=billed, outstanding=outstanding, is_overdue=is_overdue)
+                Debt(
+                    due_day,
+                    partner,
+                    days,
+                    currency,
+                    billed=billed,
+                    outstanding=outstanding,
+                    is_overdue=is_overdue,
+                    credits=used_credits,
+                )
             )
     held = Counter[PeriodKey]()
     unstated = Counter[PeriodKey]()

@@ -163,7 +163,7 @@ class CarrierBooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict
         """Return the payment term of a period."""
         terms = self._terms_by_precedence.get(partner, [])
         usual = PaymentTerm(partner=partner, days=DEFAULT_TERM_DAYS, first_day=0, actor="", time_ms=0)
-        return next((term for term in terms if term.first_day <= last_day), usual)
+        return next((term for term in terms if term.applies_to(last_day)), usual)
 
     def due_day(self, partner: str, days: Days) -> int:
         """Return the last day on which a period can be paid in time."""

@@ -15,6 +15,7 @@ from ledger.storage.durable_files import is_present, read_if_present
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.facts import BilledPeriod
+from ledgerd.carrier.billing.books.invoices import reverse_replaced
 from ledgerd.carrier.billing.books.records import Entry, PaymentTerm, Record
 from ledgerd.carrier.installation.books_log import (
     LogContents,
@@ -117,7 +118,7 @@ class BooksFile:
             before = {_key_of(each): each for each in self.read().periods}
             known = dict(before)
             for period in periods:
-                first = known.setdefault(key := _key_of(period), period)
+                first = known.setdefault(key := _key_of(period), replace(period, has_accrual_account=True))
                 if first.superseded_day is None and period.superseded_day is not None:
                     known[key] = replace(first, superseded_day=period.superseded_day)
                 if period.actor and not first.actor:
@@ -143,7 +144,7 @@ class BooksFile:
         with self._lock:
             entry = make(books := self.read())
             if is_new := entry.id not in books.entries:
-                self.append(lambda _: [entry])
+                self.append(lambda _: [*reverse_replaced(books, entry), entry])
             return entry, is_new
 
     def set_initial_terms(self, days_by_partner: Mapping[str, int]) -> None:

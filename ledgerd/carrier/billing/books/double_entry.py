@@ -29,6 +29,7 @@ DEFAULT_ACCOUNTS: Final[dict[AccountRole, str]] = {
     "write_offs": "expenses:write-offs",
     "bank_charges": "expenses:bank charges",
     "opening": "equity:opening balances",
+    "accruals": "assets:accrued calls",
 }
 # In a plain-text journal, two spaces end an account's name, and brackets or a semicolon change the line's meaning.
 _ACCOUNT_NAME: Final = re.compile(r"\w( ?[\w:.&/-])*")
@@ -85,7 +86,7 @@ def list_postings(
         currency = movement.currency
         if not movement.amount or not first <= day <= last:
             continue
-        sides: dict[AccountRole, int] = {"partner": movement.amount, movement.contra: -movement.amount}
+        sides: dict[AccountRole, int] = {movement.account: movement.amount, movement.contra: -movement.amount}
         postings += [
             Posting(
                 date=day,

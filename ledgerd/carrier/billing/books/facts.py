@@ -67,6 +67,8 @@ class BilledPeriod(msgspec.Struct, frozen=True):
     """The fees and notes that its bill has as rows. No later statement asks for them."""
     listed_until_ms: int = 0
     """When it was closed, if its release stored no ``entry_ids``. It has all that was entered for its days before."""
+    has_accrual_account: bool = False
+    """False if release 1.9 or earlier booked it. Its accruals were exported with the partner's account, and keep it."""
 
 
 class OpenAmount(msgspec.Struct, frozen=True):

@@ -107,7 +107,7 @@ def list_invoiced_costs(books: CarrierBooks) -> Iterator[InvoicedCost]:
 
 def _sum_covered(entries: Sequence[Entry], periods: Sequence[BilledPeriod]) -> Counter[tuple[Entry, Days]]:
     covered = Counter[tuple[Entry, Days]]()
-    for invoice in (entry for entry in entries if entry.kind == "invoice"):
+    for invoice in filter(_replaces_own_figure, entries):
         for days, amount in _covered_costs(invoice, _unexplained(invoice, entries), periods):
             covered[invoice, days] += amount
     return covered
@@ -123,7 +123,7 @@ def _periods_with_earlier_costs(books: CarrierBooks) -> defaultdict[AccountKey, 
 
 def _changes(entries: Sequence[Entry], periods: Sequence[BilledPeriod]) -> Iterator[tuple[Days, int, str]]:
     """Yield each period of an account whose offset is outdated, with the change and the invoices that it concerns."""
-    invoices = sorted((entry for entry in entries if entry.kind == "invoice"), key=lambda entry: entry.periods)
+    invoices = sorted(filter(_replaces_own_figure, entries), key=lambda entry: entry.periods)
     changes = Counter[Days]()
     references = dict[Days, str]()
     for offset in (entry for entry in entries if entry.kind == "invoice_offset"):
@@ -142,12 +142,19 @@ def _changes(entries: Sequence[Entry], periods: Sequence[BilledPeriod]) -> Itera
             yield days, change, ", ".join(covering[days]) or references[days]
 
 
+def _replaces_own_figure(entry: Entry) -> bool:
+    return entry.kind == "invoice" and not entry.is_additional
+
+
 def _unexplained(invoice: Entry, entries: Sequence[Entry]) -> int:
-    """Return by how much an invoice exceeds our own figure, without a held amount that the supplier has credited."""
-    accepted_excess = -invoice.amount
-    notes = (entry for entry in entries if entry.kind == "credit_note" and entry.periods == invoice.periods)
-    credited = sum(-note.held for note in notes)
-    return accepted_excess + invoice.held - credited
+    """Return by how much an invoice exceeds our own figure, without a held amount that the supplier has credited.
+
+    The additional invoices for its days count with it, because such an invoice may be for the late calls.
+    """
+    for_period = [entry for entry in entries if entry.periods == invoice.periods]
+    excess = sum(entry.held - entry.amount for entry in for_period if entry.kind == "invoice")
+    credited = sum(-entry.held for entry in for_period if entry.kind == "credit_note")
+    return excess - credited
 
 
 def _covered_costs(invoice: Entry, unexplained: int, periods: Sequence[BilledPeriod]) -> Iterator[tuple[Days, int]]:

@@ -12,9 +12,10 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.base.runtime.typed_numbers import mask_telephone_numbers
-from ledgerd.carrier.billing.books.adjustments import accepted_invoices, charge_by, make_reversal
+from ledgerd.carrier.billing.books.adjustments import charge_by, make_reversal
 from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.facts import AccountFacts
+from ledgerd.carrier.billing.books.invoices import accepted_invoices
 from ledgerd.carrier.billing.books.records import Entry, FeeEnd, MonthlyFee, Record, Share
 from ledgerd.carrier.billing.books.replay import AccountKey
 from ledgerd.carrier.billing.books.requests import (

@@ -26,6 +26,7 @@ _GROUPS: Final[dict[str, Group]] = {
 _FIXED_ROLES: Final[dict[str, AccountRole]] = {
     "payment": "bank", "opening_balance": "opening", "write_off": "write_offs", "bank_charge": "bank_charges",
 }  # fmt: skip
+_INTERNAL_ROLES: Final = frozenset({"write_offs", "bank_charges"})
 _TITLES: Final = {
     "write_off": "Write-off", "release": "Held amount released", "invoice_offset": "Already in an accepted invoice",
 }  # fmt: skip
@@ -43,7 +44,7 @@ class Movement(NamedTuple):
     periods: Sequence[Days]
     amount: int
     contra: AccountRole
-    """The account on the other side from the partner's."""
+    """The account on the other side from ``account``."""
     booked_day: int
     """When it was agreed, issued, paid or reversed."""
     effective_day: int
@@ -51,6 +52,8 @@ class Movement(NamedTuple):
     due_day: int | None
     reference: str
     actor: str
+    account: AccountRole = "partner"
+    """Only an accrual and its release have another."""
 
 
 def format_periods(periods: Sequence[Days]) -> str:
@@ -65,22 +68,32 @@ def describe_with_number(movement: Movement, numbers: Mapping[str, str]) -> str:
 
 
 def describe_for_partner(movement: Movement, title: str = "", *, is_cancelled: bool = False) -> str:
-    """Return what the partner reads. The reasons for write-offs and reversals are internal.
+    """Return what the partner reads, with the reference of a document or payment.
 
     title: the partner's display name, if it has one. is_cancelled: the movement was a mistake.
     """
-    text = movement.text
-    if title:
-        # With a function as the replacement, a backslash in the title stays text.
-        pattern = rf"\b(to|from|by) {re.escape(movement.partner)}(?= for |$)"
-        text = re.sub(pattern, lambda match: f"{match[1]} {title}", text)
-    # A payment that was entered by mistake may be another customer's.
-    is_foreign = is_cancelled and movement.group == "payments"
-    if movement.contra in {"write_offs", "bank_charges"}:
-        text = "Adjustment"
-    elif movement.reference and not is_foreign and not movement.type.endswith(("_reversal", "revenue", "cost")):
-        text = f"{text}: {movement.reference}"
+    text = text_for_partner(movement, title)
+    reference = reference_for_partner(movement, is_mistake=is_cancelled)
+    if reference and not movement.type.startswith(("revenue", "cost")):
+        text = f"{text}: {reference}"
     return f"Cancelled: {text}" if is_cancelled else text
+
+
+def text_for_partner(movement: Movement, title: str = "") -> str:
+    """Return a movement's text with the partner's display name. That we have written off an amount is internal."""
+    if movement.contra in _INTERNAL_ROLES:
+        return "Adjustment"
+    # With a function as the replacement, a backslash in the title stays text.
+    pattern = rf"\b(to|from|by) {re.escape(movement.partner)}(?= for |$)"
+    return re.sub(pattern, lambda match: f"{match[1]} {title or movement.partner}", movement.text)
+
+
+def reference_for_partner(movement: Movement, *, is_mistake: bool) -> str:
+    """Return a movement's reference, unless it is our reason for a write-off or a reversal."""
+    # A payment that was entered by mistake may be another customer's.
+    is_foreign = is_mistake and movement.group == "payments"
+    is_reason = movement.contra in _INTERNAL_ROLES or movement.type.endswith("_reversal")
+    return "" if is_foreign or is_reason else movement.reference
 
 
 def list_movements(books: CarrierBooks) -> list[Movement]:
@@ -159,7 +172,8 @@ def _contra_of(entry: Entry) -> AccountRole:
 def _describe(entry: Entry, kind: str) -> str:
     face, held = (format_money(abs(amount), entry.currency) for amount in (entry.face_amount, entry.held))
     if kind == "invoice":
-        return f"Adjustment to the invoice total of {face}" + (f", less {held} held back" if entry.held else "")
+        title = "Additional invoice of" if entry.is_additional else "Adjustment to the invoice total of"
+        return f"{title} {face}" + (f", less {held} held back" if entry.held else "")
     title = _TITLES.get(kind, kind.replace("_", " ").capitalize())
     if kind not in {"credit_note", "debit_note", "fee"}:
         return title

@@ -13,7 +13,7 @@ from ledgerd.carrier.billing.books.books import CarrierBooks
 from ledgerd.carrier.billing.books.facts import AccountFacts, OpenAmount
 from ledgerd.carrier.billing.books.movements import format_periods
 from ledgerd.carrier.billing.books.records import Entry, Reversal
-from ledgerd.carrier.billing.books.replay import AccountKey
+from ledgerd.carrier.billing.books.replay import AccountKey, UsedCredit
 from ledgerd.carrier.billing.books.views import (
     DayTotal,
     Direction,
@@ -22,6 +22,7 @@ from ledgerd.carrier.billing.books.views import (
     Owed,
     PaymentEntry,
     PeriodBalance,
+    PeriodCredit,
     Position,
     TaskKind,
     TaskTotal,
@@ -189,7 +190,7 @@ def _direction_of(amount: int) -> Direction:
     return "payable" if amount < 0 else "receivable"
 
 
-def describe_periods(debts: Iterable[Debt]) -> list[PeriodBalance]:
+def describe_periods(books: CarrierBooks, debts: Iterable[Debt]) -> list[PeriodBalance]:
     """Return one row for each period and currency that can be paid."""
     return [
         PeriodBalance(
@@ -205,10 +206,18 @@ def describe_periods(debts: Iterable[Debt]) -> list[PeriodBalance]:
             awaiting_amount=format_money(0, debt.currency),
             first_day=format_day(debt.days[0]),
             last_day=format_day(debt.days[1]),
+            credits=[_describe_credit(books, credit) for credit in debt.credits],
         )
         for debt in debts
         if not debt.awaits_statement
     ]
+
+
+def _describe_credit(books: CarrierBooks, credit: UsedCredit) -> PeriodCredit:
+    entry = books.entries[credit.entry_id]
+    # A fee becomes a credit when it is reversed after its statement.
+    name = f"{'cancelled ' if entry.id in books.reversals else ''}{entry.kind.replace('_', ' ')}"
+    return PeriodCredit(entry.id, f"{name} {entry.shown_reference}", format_money(abs(credit.amount), entry.currency))
 
 
 def list_unstated(balances: Balances) -> list[UnstatedAmount]:

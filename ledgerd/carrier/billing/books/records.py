@@ -22,8 +22,9 @@ TermStart = Literal["period_end", "closing"]
 """The day from which payment days count. Only a partner without ledgerd can have ``closing``."""
 Party = Literal["us", "partner"]
 AccountRole = Literal[
-    "partner", "bank", "revenue", "cost", "fee_revenue", "fee_cost", "write_offs", "bank_charges", "opening"
-]
+    "partner", "bank", "revenue", "cost", "fee_revenue", "fee_cost", "write_offs", "bank_charges", "opening",
+    "accruals",
+]  # fmt: skip
 
 
 class _Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -63,6 +64,12 @@ class Entry(_Record, frozen=True, kw_only=True, tag="entry"):
     held: int = 0
     """What it adds to the amount that we hold back from the period's invoice. That is not part of the balance."""
     request_id: str = ""
+    is_additional: bool = False
+    """Set for an invoice that is owed in full, because another for the same days has replaced our own figure."""
+    replaces: str = ""
+    """The ID of the invoice that was reversed in favour of this one."""
+    has_accrual_account: bool = False
+    """For an invoice, as in ``BilledPeriod``."""
 
     @property
     def amount(self) -> int:
@@ -118,6 +125,12 @@ class PaymentTerm(_Record, frozen=True, kw_only=True, tag="term"):
     days: int
     first_day: int
     counts_from: TermStart = "period_end"
+    kept_days: tuple[Days, ...] = ()
+    """The days that were already billed, and whose periods keep their earlier terms."""
+
+    def applies_to(self, last_day: int) -> bool:
+        """Return whether these terms are for the period that ends on a day."""
+        return self.first_day <= last_day and not any(first <= last_day <= last for first, last in self.kept_days)
 
     @property
     def is_initial(self) -> bool:

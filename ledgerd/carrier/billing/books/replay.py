@@ -41,6 +41,13 @@ class AccountKey(NamedTuple):
     currency: str
 
 
+class UsedCredit(NamedTuple):
+    """The part of an entry other than a payment that has settled another period than its own."""
+
+    entry_id: str
+    amount: int
+
+
 class OpenItem(NamedTuple):
     """A period in one account."""
 
@@ -48,6 +55,8 @@ class OpenItem(NamedTuple):
     billed: int
     """Includes its notes, fees and write-offs."""
     outstanding: int
+    credits: tuple[UsedCredit, ...]
+    """They are part of the difference between ``billed`` and ``outstanding``."""
 
 
 def usable_part(paid: int, owed: int) -> int:
@@ -62,6 +71,8 @@ class _Amount:
 
     rank: int
     is_money: bool
+    entry_id: str = ""
+    """Of money."""
     total: int = 0
     left: int = 0
     settled: dict[_Amount, int] = field(default_factory=dict)
@@ -79,6 +90,7 @@ class AccountReplay:
         """By the ID of its entry."""
         self._periods: dict[str, Days] = {}
         """By the ID of an entry, the period whose amount it has changed."""
+        self._payments = set[str]()
         self._stated_charges = set[str]()
         self._credited = Counter[Days]()
         """The write-offs and credits for each period."""
@@ -95,7 +107,15 @@ class AccountReplay:
             if item.total or days in self._closed:
                 # A credit that its period did not need has gone elsewhere.
                 settled = item.total - item.left
-                yield OpenItem(days, item.left + usable_part(settled + self._credited[days], settled), item.left)
+                paid = usable_part(settled + self._credited[days], settled)
+                yield OpenItem(days, item.left + paid, item.left, tuple(self._list_credits(days, paid)))
+
+    def _list_credits(self, days: Days, paid: int) -> Iterator[UsedCredit]:
+        for money, amount in self._items[days].settled.items():
+            is_credit = money.entry_id not in self._payments and self._periods.get(money.entry_id) != days
+            if is_credit and (part := usable_part(amount, paid)):
+                paid -= part
+                yield UsedCredit(money.entry_id, part)
 
     def close(self, days: Days, calls: int, entries: Sequence[Entry]) -> None:
         """Add a statement with its fees and notes."""
@@ -149,6 +169,7 @@ class AccountReplay:
         return min((days for days in self._closed if days[0] <= note.effective_day <= days[1]), default=None)
 
     def _pay(self, payment: Entry) -> None:
+        self._payments.add(payment.id)
         money = self._add_money(payment.id, payment.amount)
         named = [(self._items[share.days], share.amount) for share in payment.shares if share.days in self._items]
         for item, share in named:
@@ -166,7 +187,7 @@ class AccountReplay:
             self._apply(money, self._items[days])
 
     def _add_money(self, entry_id: str, amount: int) -> _Amount:
-        money = self._money[entry_id] = _Amount(next(self._ranks), is_money=True, total=amount)
+        money = self._money[entry_id] = _Amount(next(self._ranks), is_money=True, entry_id=entry_id, total=amount)
         self._change(money, amount)
         return money
 
@@ -231,6 +252,11 @@ def replay_books(books: CarrierBooks, awaiting: Collection[str]) -> dict[Account
     return dict(accounts)
 
 
+def find_unstated_mistakes(books: CarrierBooks) -> set[str]:
+    """Return the IDs of the mistakes that were undone before any statement had them."""
+    return _find_void(books, _find_closings(books))
+
+
 def _find_closings(books: CarrierBooks) -> dict[int, list[list[BilledPeriod]]]:
     """Return the periods of each closing, by the number of records before it.
 
@@ -246,7 +272,6 @@ def _find_closings(books: CarrierBooks) -> dict[int, list[list[BilledPeriod]]]:
 
 
 def _find_void(books: CarrierBooks, closings: dict[int, list[list[BilledPeriod]]]) -> set[str]:
-    """Return the IDs of the mistakes that were undone before any statement had them."""
     closed_at = defaultdict[str, list[int]](list)
     stated_at = dict[str, int]()
     for position in sorted(closings):

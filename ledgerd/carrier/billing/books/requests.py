@@ -48,7 +48,9 @@ class PaymentRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     date: date
     """The day on which the payment was made."""
     reference: ShortText
-    """The bank's reference. A payment with the same periods, date, reference and amount is recorded only once."""
+    """The bank's reference. A payment with the same periods, date, reference and amount needs ``another``."""
+    another: bool = False
+    """Record it although the books have a payment with the same details."""
     amount: str = ""
     """Positive. Defaults to the outstanding amount of the periods."""
     currency: str = ""
@@ -80,6 +82,10 @@ class EntryRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Required for a note or fee: who issued it. Required for an opening balance: who is owed it."""
     hold_back: str = ""
     """The disputed part of an invoice, or ``difference`` for all that exceeds your own figure."""
+    replaces: ShortText = ""
+    """The ``id`` or number of the accepted invoice that this one replaces. That one is reversed."""
+    additional: bool = False
+    """This invoice is owed in full, beside the one that was accepted for the same period."""
     currency: str = ""
     """Required if the account has several currencies."""
     request_id: ShortText = ""
@@ -157,14 +163,16 @@ def find_repeat(
     """Return the entry that a request has already made, if any. Raises ConfigError if that cannot be decided."""
     heading = request.partner, (request.date - EPOCH).days
     typed = request.reference.strip()
+    is_another = isinstance(request, PaymentRequest) and request.another
+    retried = [entry for entry in books.entries.values() if request.request_id == entry.request_id != ""]
     lookalike = None
-    for entry in books.entries.values():
+    for entry in retried or ([] if is_another else books.entries.values()):
         is_same = (
             (entry.partner, entry.day) == heading
             and entry.reference in {typed, masked_reference(entry.kind, typed)}
             and has_same_details(entry)
         )
-        is_retry = bool(request.request_id) and entry.request_id == request.request_id
+        is_retry = bool(retried)
         if is_same and (is_retry or entry.id not in books.reversals):
             if is_retry or entry.reference == typed:
                 return entry

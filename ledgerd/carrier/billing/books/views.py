@@ -7,6 +7,7 @@ from typing import Literal
 import msgspec
 
 from ledgerd.carrier.billing.books.records import Party, TermStart
+from ledgerd.carrier.installation.invoice_checks import BookedInvoice
 
 Direction = Literal["receivable", "payable"]
 TaskKind = Literal["overdue", "payment-due", "approve", "outdated", "prepare", "claim"]
@@ -107,6 +108,14 @@ class MoneyOverview(msgspec.Struct, frozen=True):
     """Those of ``updating`` that have not been read since they started, so that their open periods are missing."""
 
 
+class PeriodCredit(msgspec.Struct, frozen=True):
+    """A credit on the account that has settled a part of a period."""
+
+    entry_id: str
+    description: str
+    amount: str
+
+
 class PeriodBalance(msgspec.Struct, frozen=True):
     """An agreed or closed period in one currency."""
 
@@ -127,6 +136,20 @@ class PeriodBalance(msgspec.Struct, frozen=True):
     """The number of its statement, which the PDF gives as the payment reference."""
     first_day: str = ""
     last_day: str = ""
+    credits: list[PeriodCredit] = []
+    """The parts of ``paid`` for which no money was paid."""
+
+
+class DueDateChange(msgspec.Struct, frozen=True):
+    """A closed period that new payment terms would give another due date."""
+
+    period: str
+    statement: str
+    """The number of its statement."""
+    due_date: str
+    new_due_date: str
+    is_changed: bool
+    """Whether the request named it. Otherwise it keeps ``due_date``."""
 
 
 class PaymentEntry(msgspec.Struct, frozen=True):
@@ -236,6 +259,8 @@ class HeldAmount(msgspec.Struct, frozen=True):
     period: str
     currency: str
     amount: str
+    invoices: list[str] = []
+    """The numbers of the invoices that it was held back from."""
 
 
 class DisputedInvoice(msgspec.Struct, frozen=True):
@@ -247,6 +272,7 @@ class DisputedInvoice(msgspec.Struct, frozen=True):
     """Without tax."""
     difference: str
     """The supplier's amount for the calls, less ours; and any other charges that are disputed."""
+    number: str = ""
 
 
 class OwnFigure(msgspec.Struct, frozen=True):
@@ -256,6 +282,8 @@ class OwnFigure(msgspec.Struct, frozen=True):
     calls: str
     fees: str
     total: str
+    invoices: list[BookedInvoice] = []
+    """Those that have been accepted for any of these days."""
 
 
 class MonthlyFeeView(msgspec.Struct, frozen=True):

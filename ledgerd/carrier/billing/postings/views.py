@@ -174,6 +174,8 @@ class AcceptedInvoice(msgspec.Struct, frozen=True):
     total: str
     accepted: str
     """The total, less what was held back and has not been released."""
+    is_additional: bool = False
+    """It is owed beside another invoice for the same days."""
 
 
 class AccountRow(msgspec.Struct, frozen=True):

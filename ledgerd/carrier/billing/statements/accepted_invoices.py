@@ -49,12 +49,16 @@ class AcceptedInvoices:
         for entry in (entry for entry in entries if entry.kind == "invoice"):
             days = entry.periods[0]
             currency = entry.currency
+            # A release names only its period, so what is still held goes to the earliest invoices.
+            still_held = min(entry.held, held[days, currency])
+            held[days, currency] -= still_held
             invoice = AcceptedInvoice(
                 period=format_period(days),
                 reference=entry.reference,
                 currency=currency,
                 total=format_money(entry.face_amount, currency),
-                accepted=format_money(entry.face_amount - held[days, currency], currency),
+                accepted=format_money(entry.face_amount - still_held, currency),
+                is_additional=entry.is_additional,
             )
             yield days, invoice
 

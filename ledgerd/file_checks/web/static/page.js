@@ -184,7 +184,7 @@ function setFiles(role, list) {
   }
   files[role] = list;
   if (role === "invoice") {
-    delete choices.period;
+    for (const name of ["period", "replaced_invoice", "added_invoice"]) delete choices[name];
     letter.reference.value = "";
   }
   closeCheck();

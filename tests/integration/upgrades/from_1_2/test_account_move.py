@@ -223,7 +223,7 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     assert len(failures) > 10
     until_equal(lambda: [beta.total(), gamma.total()], [-333, 90])
     until_equal(alpha.outcomes, {"in_account": (7, 423), "duplicates": (1, 100), "dead_letters": (1, 7)})
-    later_fields = {"is_booked": False, "period": "", "net_total": "", "disputed_charges": ""}
+    later_fields = {"is_booked": False, "other_invoices": [], "period": "", "net_total": "", "disputed_charges": ""}
     later_fields |= {"invoice_number": "", "answers": [], "entered_period": ""}
     unbooked = [check | later_fields for check in checks["checks"]]
     until_equal(lambda: alpha.request("GET", CHECKS)["checks"], unbooked)

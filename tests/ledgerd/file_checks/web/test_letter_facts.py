@@ -4,6 +4,7 @@ from datetime import date
 
 import pytest
 
+from ledger.errors import ConfigError
 from ledgerd.file_checks.invoices.contents import read_invoice
 from ledgerd.file_checks.invoices.invoice_number import find_invoice_number
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
@@ -125,6 +126,9 @@ def test_without_books_the_verdict_names_the_other_charges(tmp_path):
     ("head", "number"),
     [
         ("Invoice number:,INV-2026-12", "INV-2026-12"),
+        ("Invoice number:,GAM/2026/12-0042 A", "GAM/2026/12-0042 A"),
+        ("Invoice no. 2026 0042 B Date: 02/01/2027", "2026 0042 B"),
+        ("Invoice no. 4711 A reminder was sent", "4711"),
         ("Invoice #4711", "4711"),
         ("Invoice 1 December 2026\nInvoice 1 of 3\nInvoice 77", "77"),
         ("INVOICE 2026-0042.", "2026-0042"),
@@ -150,3 +154,40 @@ def test_without_books_the_verdict_names_the_other_charges(tmp_path):
 def test_the_invoice_number_is_read_after_or_below_its_label(tmp_path, head, number):
     (tmp_path / "invoice.csv").write_text(f"{head}\n\n{TABLE}{RIGHT}")
     assert find_invoice_number(read_invoice(tmp_path / "invoice.csv")) == number
+
+
+def check_two(folder, first, second, choices=None):
+    """Check a second invoice beside the first. Our calls cost 56.00."""
+    files = {role: [folder / f"{role}.csv"] for role in ("invoice", "ours", "price")}
+    if choices is None:
+        check(folder, first)
+        head = "Invoice no. FR-2026/0815 A\nBilling period: December 2026\n"
+        (folder / "second.csv").write_text(f"{head}{TABLE}{second}")
+    files["invoice"].append(folder / "second.csv")
+    with check_files(files, choices or Choices(timezone="UTC")) as checked:
+        return describe_findings(checked), checked.amount_theirs / 10_000
+
+
+@pytest.mark.slow
+def test_a_corrected_invoice_beside_the_first_is_a_question(tmp_path):
+    invoices = "France Mobile,28,280,0.2500,70.00\n", "France Mobile,28,280,0.2100,58.80\n"
+    findings, _ = check_two(tmp_path, *invoices)
+    assert not findings.has_package
+    results = {}
+    for answer in findings.questions[0].answers:
+        answered, amount = check_two(tmp_path, *invoices, answer.choices)
+        results[answer.label] = amount, answered.invoice_number
+        assert not any("added up" in question.text for question in answered.questions)
+    assert results == {
+        "Confirm as read": (128.8, "FR-2026/0815, FR-2026/0815 A"),
+        "The file second.csv replaces invoice.csv": (58.8, "FR-2026/0815 A"),
+        "The file invoice.csv replaces second.csv": (70, "FR-2026/0815"),
+    }
+    with pytest.raises(ConfigError, match="some of the invoice's files"):
+        check_two(tmp_path, *invoices, Choices(replaced_invoice=("third.csv",)))
+
+
+@pytest.mark.slow
+def test_two_invoices_that_only_together_have_our_minutes_are_added_up(tmp_path):
+    findings, amount = check_two(tmp_path, "France Mobile,20,200,0.2000,40.00\n", "France Mobile,8,80,0.2000,16.00\n")
+    assert (amount, findings.questions) == (56, [])

@@ -80,7 +80,8 @@ def test_an_excess_is_a_question_and_is_claimed_only_once_confirmed(alpha):
     with pytest.raises(RefusedError, match="closed periods"):
         alpha.request("GET", figure)
     alpha.close(LAST_DAY)
-    assert alpha.request("GET", figure) == {"currency": "EUR", "calls": "12.00", "fees": "25.00", "total": "37.00"}
+    own = {"currency": "EUR", "calls": "12.00", "fees": "25.00", "total": "37.00", "invoices": []}
+    assert alpha.request("GET", figure) == own
     assert alpha.enter("invoice", "gamma", 262, "G-77", period=MONTH)["amount"] == "-225.00"
 
 
@@ -116,3 +117,43 @@ def test_the_letter_has_the_last_day_of_a_rate_that_a_later_deck_replaces(alpha)
     alpha.wait_until_idle()
     _, findings = alpha.check(25, rate=0.15, choices={"period": MONTH})
     assert findings["lines"][0]["reasons"] == [f"Billed at 0.1500; the deck rate is 0.1200 until 5 {DAY:%B %Y}"]
+
+
+def test_a_second_invoice_for_accepted_days_is_disputed_until_it_replaces_the_first(alpha):
+    alpha.check(25, rate=0.13)
+    alpha.close(LAST_DAY)
+    alpha.enter("invoice", "gamma", 38, "G-77", period=MONTH)
+    check, _ = alpha.check(25, rate=0.15, head="Invoice no. G-77 A")
+    others = [(other["number"], other["total"]) for other in check["other_invoices"]]
+    assert (check["state"], check["is_booked"], others) == ("disputed", False, [("G-77", "38.00")])
+    assert ("invoice G-77 A" in alpha.letter(check), alpha.in_doubt()) == (True, "3.00")
+
+    def accepted():
+        return {check["invoice_number"]: check["is_booked"] for check in alpha.request("GET", CHECKS)["checks"]}
+
+    assert accepted() == {"G-77": True, "G-77 A": False}
+    alpha.command("books", "accept-invoice", "gamma", MONTH, 40, "--reference", "G-77 A", "--replaces", "G-77")
+    assert (accepted(), alpha.in_doubt()) == ({"G-77": False, "G-77 A": True}, "0.00")
+    (sums,) = alpha.request("GET", "/v1/books/accounts/gamma")["currencies"]
+    assert sums["closing_balance"] == "185.00"
+
+
+def test_commands_keep_due_dates_and_internal_texts_unless_they_are_asked(alpha, tmp_path):
+    alpha.close(LAST_DAY)
+    kept = f"for {MONTH} stays due on {LAST_DAY + timedelta(30)}"
+    assert kept in alpha.command("payments", "terms", "gamma", 3)
+    assert f"is now due on {LAST_DAY + timedelta(3)}" in alpha.command(
+        "payments", "terms", "gamma", 3, "--closed-periods", MONTH
+    )
+    payment = "payments", "record", "gamma", MONTH, "--date", "today", "--reference", "TR-1", "--amount", 5
+    outputs = [alpha.command(*payment, *more) for more in ((), (), ("--another",))]
+    assert [(text.split()[0], "--another" in text) for text in outputs] == [
+        ("Recorded", False),
+        ("Already", True),
+        ("Recorded", False),
+    ]
+    alpha.command("books", "write-off", "gamma", "--period", MONTH, "--reference", "customer is broke")
+    alpha.command("books", "show", "gamma", "--out", theirs := tmp_path / "theirs.csv")
+    alpha.command("books", "show", "gamma", "--out", ours := tmp_path / "ours.csv", "--internal")
+    found = [("broke" in file.read_text(), "Internal copy" in file.read_text()) for file in (theirs, ours)]
+    assert found == [(False, False), (True, True)]

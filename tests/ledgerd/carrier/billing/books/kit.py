@@ -10,10 +10,13 @@ from ledgerd.carrier.billing.books.adjustments import make_adjustment, make_reve
 from ledgerd.carrier.billing.books.balances import compute_balances
 from ledgerd.carrier.billing.books.books_file import BooksFile
 from ledgerd.carrier.billing.books.facts import BilledPeriod
+from ledgerd.carrier.billing.books.invoice_offsets import due_offsets
 from ledgerd.carrier.billing.books.monthly_fees import due_fees, start_fee
+from ledgerd.carrier.billing.books.movements import list_movements
 from ledgerd.carrier.billing.books.payments import make_payment
 from ledgerd.carrier.billing.books.positions import describe_periods, sum_positions
 from ledgerd.carrier.billing.books.records import PaymentTerm
+from ledgerd.carrier.billing.books.replay import AccountKey
 from ledgerd.carrier.billing.books.requests import Author, EntryRequest, MonthlyFeeRequest, PaymentRequest
 from ledgerd.rating.periods import EPOCH, parse_period_days
 
@@ -47,6 +50,9 @@ class Books(BooksFile):
         request = EntryRequest(kind=kind, amount=amount, period=period, **self._with_defaults(fields))
         return self.enter(lambda books: make_adjustment(books, request, self.author, self.currencies))[0]
 
+    def book_offsets(self):
+        self.append(lambda books: due_offsets(books, self.author.time_ms))
+
     def reverse(self, entry_id, reason="mistake", *author, returned_on=None):
         author = Author(*author) if author else self.author
         books = self.append(lambda books: make_reversal(books, books.entries[entry_id], reason, author, returned_on))
@@ -68,7 +74,7 @@ class Books(BooksFile):
 
     def outstanding(self):
         """Return what is left to pay by period; negative if we owe it."""
-        rows = describe_periods(debt for debt in self.balances().debts if debt.outstanding)
+        rows = describe_periods(self.read(), (debt for debt in self.balances().debts if debt.outstanding))
         return {row.period: "-" * (row.direction == "payable") + row.outstanding for row in rows}
 
     def column(self, name, partner="beta", currency="EUR"):
@@ -78,4 +84,7 @@ class Books(BooksFile):
         return sum(Decimal(each.receivable) - Decimal(each.payable) for each in owed)
 
     def statement(self, partner="beta", currency="EUR", first=date.min, last=date.max):
-        return make_statement(self.read(), partner, currency, (day_of(first), day_of(last)))
+        books = self.read()
+        return make_statement(
+            books, list_movements(books), AccountKey(partner, currency), (day_of(first), day_of(last))
+        )

@@ -29,7 +29,7 @@ class SupplierBooks(Books):
         return sum(each.debit - each.credit for each in postings if each.account == "expenses:calls")
 
     def owed(self):
-        self.append(lambda books: due_offsets(books, self.author.time_ms))
+        self.book_offsets()
         assert due_offsets(self.read(), self.author.time_ms) == []
         return -Decimal(self.statement().closing_balance)
 
@@ -87,3 +87,13 @@ def test_the_true_cost_is_owed_in_any_order_of_closings_and_invoices(tmp_path, s
                 period = uninvoiced.pop(draw.randrange(len(uninvoiced)))
                 accepted[period] = books.add("invoice", str(true[period]), period)
     assert books.owed() == sum(true.values())
+
+
+@pytest.mark.parametrize(("late", "owed"), [(40, 1040), (55, 1055), (0, 1040)])
+def test_late_calls_that_an_additional_invoice_charges_are_owed_once(tmp_path, late, owed):
+    books = SupplierBooks(tmp_path)
+    books.close_month("2027-01", 1000)
+    books.add("invoice", "1000", "2027-01")
+    books.add("invoice", "40", "2027-01", additional=True)
+    books.close_month("2027-02", 500, [("2027-01", late)])
+    assert (books.owed(), books.cost_of_january()) == (owed + 500, owed)

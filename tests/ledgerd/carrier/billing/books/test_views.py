@@ -71,7 +71,10 @@ def test_the_smallest_amounts_keep_their_direction(books):
     books.reverse(books.add("write_off", period="2027-01").id)
     shown = [describe_payment(books.read(), books.pay(period)) for period in ("2027-01", "2027-02")]
     assert [(each.direction, each.amount) for each in shown] == [("received", "0.0001"), ("sent", "0.0001")]
-    assert [row.direction for row in describe_periods(books.balances().debts)] == ["receivable", "payable"]
+    assert [row.direction for row in describe_periods(books.read(), books.balances().debts)] == [
+        "receivable",
+        "payable",
+    ]
     rows = list_journal(books.read(), date.min, date.max)
     assert [(row.debit * 10_000, row.credit * 10_000) for row in rows] == [(1, 0), (0, 1), *[(0, 1), (1, 0)] * 2]
     assert (books.read().currencies("beta"), books.read().currencies("gamma")) == ({"CLF"}, set())
@@ -89,7 +92,9 @@ def test_periods_become_tasks_a_week_before_we_must_pay_or_once_they_are_overdue
         ("payment-due", "payable", "16.00", "2027-04-17"),
         ("overdue", "receivable", "4.50", "2027-04-07"),
     ]
-    assert [(row.amount, row.paid, row.outstanding, row.state) for row in describe_periods(debts[1:4])] == [
+    assert [
+        (row.amount, row.paid, row.outstanding, row.state) for row in describe_periods(books.read(), debts[1:4])
+    ] == [
         ("2.00", "2.00", "0.00", "paid"),
         ("4.00", "0.50", "3.50", "overdue"),
         ("8.00", "0.00", "8.00", "unpaid"),
@@ -112,7 +117,7 @@ def test_a_late_fee_changes_a_closed_period_only_if_it_is_the_partners(books, re
     open_periods = {"beta": []}
 
     def rows():
-        return describe_periods(compute_balances(books.read(), TODAY, open_periods).debts)
+        return describe_periods(books.read(), compute_balances(books.read(), TODAY, open_periods).debts)
 
     books.close("2027-01", revenue)
     books.add("fee", amount, "2027-01", creditor=creditor)

@@ -32,11 +32,11 @@ def check(tmp_path):
     (tmp_path / "ours.csv").write_text("start,billsec,called\n" + "".join(rows))
     (tmp_path / "deck.csv").write_text(DECK)
 
-    def check(*documents):
+    def check(*documents, **choices):
         paths = [tmp_path / f"invoice-{number}" for number in range(len(documents))]
         for path, document in zip(paths, documents, strict=True):
             path.write_bytes(document if isinstance(document, bytes) else document.encode())
-        with check_invoice(paths, tmp_path / "ours.csv", tmp_path / "deck.csv", Choices()) as result:
+        with check_invoice(paths, tmp_path / "ours.csv", tmp_path / "deck.csv", Choices(**choices)) as result:
             return json.loads(json.dumps(invoice_json(result))), list(map(str, invoice_notes(result)))
 
     return check
@@ -128,3 +128,13 @@ def test_conflicting_versions_are_refused(check):
         check(ubl(), ubl(RESTATED))
     with pytest.raises(InputError, match="correct the same invoice"):
         check(ubl(), corrected(ubl, RESTATED, 18, 17), corrected(ubl, LINES, 19, 17))
+
+
+@pytest.mark.slow
+def test_a_second_invoice_for_the_same_days_is_a_question(check):
+    documents = ubl(), ubl(RESTATED).replace("ID>17<", "ID>18<")
+    result, notes = check(*documents)
+    assert result["provisional"]
+    assert "--replaced-invoice invoice-0" in notes[0]
+    result, notes = check(*documents, replaced_invoice=("invoice-0",))
+    assert (result["amount"], result["provisional"]) == ("19.50", False), notes
