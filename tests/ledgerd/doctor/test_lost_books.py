@@ -4,6 +4,7 @@ import shutil
 from datetime import date
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
@@ -70,4 +71,6 @@ def test_books_that_lost_their_conversion_are_repaired_with_or_without_the_earli
         books.add_periods(earlier.periods)
     payment = books.pay("2027-01", "1")
     repaired = Books(carrier.path).read()
-    assert (repaired.periods, repaired.log) == (earlier.periods, (*(earlier.log if has_copy else ()), payment))
+    # Periods that are booked again count as new ones.
+    periods = tuple(replace(period, has_accrual_account=not has_copy) for period in earlier.periods)
+    assert (repaired.periods, repaired.log) == (periods, (*(earlier.log if has_copy else ()), payment))
