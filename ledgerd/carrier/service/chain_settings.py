@@ -38,6 +38,7 @@ from ledgerd.intake.agent.delivery.node_client import LocalNode
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.energy_profile import EnergyProfile
 from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
+from ledgerd.intake.cdr.platforms.asterisk_rows_of_call import ADAPTER_NAMES as ASTERISK
 from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
 from ledgerd.intake.cdr.trunks.assigned import table_of, trunks_in
 from ledgerd.intake.config.energy_options import parse_energy_profile
@@ -198,7 +199,7 @@ def agent_settings(
     """Return the settings of a chain's agent, which delivers to ``api`` at the path of ``url``. Raises ConfigError."""
     genesis = chain.read_genesis()
     keys = ChainKeys.read(chain.path)
-    times = read_join_timeouts(platform.sources, platform.incomplete_call_timeout_s, platform.watch)
+    times = read_join_timeouts(platform.sources, platform.incomplete_call_timeout_s)
 
     def energy_on(terms: RuleInputs) -> EnergyProfile | None:
         return parse_energy_profile(platform.energy, carbon_basis=terms.carbon_basis, rules=terms.rules)
@@ -224,7 +225,10 @@ def agent_settings(
         reserve_bytes=platform.reserve_mib * MIB,
         sources=platform.sources,
         # The router has already waited for a call's documents, and passes them on together.
-        times=replace(times, wait_ms={name: min(wait_ms, 1) for name, wait_ms in times.wait_ms.items()}),
+        times=replace(
+            times,
+            wait_ms=dict.fromkeys(ASTERISK, 0) | {name: min(wait_ms, 1) for name, wait_ms in times.wait_ms.items()},
+        ),
     )
 
 

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 from ledger.errors import ConfigError, FieldError, LedgerError
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.intake.agent.inputs.database_cdrs import rows_to_documents
+from ledgerd.intake.cdr.channels.counting import count_channels_in_table
 from ledgerd.intake.cdr.databases.address import DatabaseAddress
 from ledgerd.intake.cdr.databases.call_table import CallTable, KeyedRow, TableReader, find_table
 from ledgerd.intake.cdr.databases.session import Session
@@ -64,7 +65,8 @@ def export_database_calls(address: DatabaseAddress, days: tuple[date, date], fol
             else:
                 writer.writerow(COLUMN_NAMES)
                 zone = parse_zone(address.timezone or "UTC", "timezone")
-                for call in merge_groups(_join_call_parts(_parse_rows(pages, table, address, skipped), skipped)):
+                calls = _join_call_parts(_parse_rows(pages, table, address, skipped), skipped)
+                for call in merge_groups(count_channels_in_table(calls)):
                     if days[0] <= datetime.fromtimestamp(call.setup_ms / 1000, zone).date() <= days[1]:
                         writer.writerow(csv_row(call))
     return ExportedCalls(path, skipped.notes())

@@ -29,6 +29,7 @@ from ledgerd.file_checks.verdict.choices import CallFileChoices
 from ledgerd.intake.agent.discovery.platform_guess import guess_platforms
 from ledgerd.intake.agent.inputs.document_reader import GZIP_MAGIC, gunzip_reader, read_documents, read_up_to
 from ledgerd.intake.agent.inputs.file_summary import CallDoubt
+from ledgerd.intake.cdr.channels.counting import count_channels_in_table
 from ledgerd.intake.cdr.joining import OPEN_GROUPS, merge_groups
 from ledgerd.intake.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.intake.cdr.platforms.mapping.adapter import EXPORT, MappedAdapter, read_mapping
@@ -99,7 +100,7 @@ def _convert(files: Sequence[Path], choices: CallFileChoices, folder: Path) -> P
     names = dict.fromkeys(COLUMNS.values())
     doubt = None
     with spooled.open("wb") as spool:
-        for call in merge_groups(_read_calls(adapter, files, counts)):
+        for call in merge_groups(count_channels_in_table(_read_calls(adapter, files, counts))):
             row = _own_fields(call) | _standard_fields(call, "" if is_zone_open else "Z")
             names |= dict.fromkeys(row if len(names) < FIELDS_MAX else ())
             spool.write(msgspec.json.encode(row) + b"\n")

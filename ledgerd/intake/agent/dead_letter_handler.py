@@ -34,6 +34,7 @@ from ledgerd.intake.agent.inputs.intake import validate_document
 from ledgerd.intake.agent.inputs.sensitive_documents import empty_if_sensitive, remove_sensitive_parties
 from ledgerd.intake.agent.spool.frames import attach_slip
 from ledgerd.intake.cdr.call_routes import slip_with_times, talk_seconds
+from ledgerd.intake.cdr.platforms.amended_rows import is_amended
 from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.record_checks import future_end_ms
@@ -220,7 +221,7 @@ class DeadLetterHandler:
             adapter = self._adapters.get(retry.kind)
             document = as_separate_row(retry.document) if retry.reason == IDENTICAL_ROW else retry.document
             fault = None
-            if adapter is not None and not is_reduced(document):
+            if adapter is not None and not is_reduced(document) and not is_amended(document):
                 one = validate_document(adapter, FoundDocument(document))
                 if not retry.slip:
                     one = self._answers.apply(adapter, one, self.sensitive)

@@ -12,11 +12,12 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Final
+from dataclasses import dataclass, field, replace
+from typing import Final, cast
 
 import msgspec
 import structlog
+from msgspec.structs import replace as replace_fields
 
 from ledger.emergency_priority import is_urgent_record
 from ledger.rules.record_flags import FLAGS
@@ -30,6 +31,7 @@ from ledgerd.intake.agent.building.build_results import (
     SkippedAttempt,
 )
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts, assemble_calls, make_joined_legs_wait
+from ledgerd.intake.agent.building.channel_history import ChannelHistory, amended_frame
 from ledgerd.intake.agent.building.failed_attempts import SUPERSEDED, AttemptConflicts
 from ledgerd.intake.agent.building.pending_documents import (
     DocumentRole,
@@ -40,6 +42,7 @@ from ledgerd.intake.agent.building.pending_documents import (
 )
 from ledgerd.intake.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.intake.agent.building.record_drafter import CallToBuild, slip_of_call
+from ledgerd.intake.agent.building.report_waits import ReportWaits
 from ledgerd.intake.agent.building.routed_sides import SideFate
 from ledgerd.intake.agent.building.worker_pool import WorkerPool
 from ledgerd.intake.agent.dead_letters.queue import AddDeadLetters, DeadLetter
@@ -47,9 +50,10 @@ from ledgerd.intake.agent.delivery.outbox import Outbox, SignableRecord, SignedT
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.call_routes import decode_slip
+from ledgerd.intake.cdr.channels.rows import ChannelRow
 from ledgerd.intake.cdr.partner_references import PartnerReferences
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter, DocumentKind
-from ledgerd.intake.cdr.platforms.parsed_calls import Source
+from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, decode_call
 from ledgerd.intake.cdr.sensitive_calls import is_reduced
 from ledgerd.intake.vault.entries import EncodedEntry
 
@@ -111,6 +115,7 @@ class BuiltBatch:
     finished: list[int] = field(default_factory=list)
     removed: list[int] = field(default_factory=list)
     postponed: list[tuple[int, int]] = field(default_factory=list)
+    channel_rows: list[ChannelRow] = field(default_factory=list)
     waiting: int | None = None
     """The number of waiting documents after the commit, if it changes."""
     known: int = 0
@@ -161,6 +166,8 @@ class Recorder:
         counters: counts since the start.
         builder: follows the rules in force.
         pool: the worker processes of ``builder``; None if there can be none.
+        channels: the recent rows of Asterisk.
+        report_waits: knows which calls wait for their quality reports.
     """
 
     def __init__(
@@ -193,6 +200,8 @@ class Recorder:
         self._signer = signer
         self._price_records = price_records
         self._add_dead_letters = add_dead_letters
+        self.channels = ChannelHistory(self._vault)
+        self.report_waits = ReportWaits(waiting, replace(times, region=profile.region), self._read)
         self._times = times
         self._final_time_ms = final_time_ms
         self._hurried: set[bytes] = set()
@@ -202,6 +211,9 @@ class Recorder:
     def parse(self, document: Frame | PendingDocument) -> Source | RejectedDocument:
         """Parse a document without building its record."""
         return self.builder.parse(document)
+
+    def _read(self, frame: Frame) -> Source | RejectedDocument:
+        return decode_call(frame.reading, frame.document) if frame.reading else self.builder.parse(frame)
 
     def stop_workers(self) -> None:
         """Stop the worker processes, if there are any. The next backlog starts them again."""
@@ -220,11 +232,17 @@ class Recorder:
         """Build the records of documents, and add them to a batch."""
         self.add_built(batch, frames, self.builder.build_all(frames, batch.now_ms))
 
-    def add_built(self, batch: BuiltBatch, frames: Sequence[Frame], made: Sequence[BuildResult]) -> None:
-        """Add documents to a batch, given the build result of each."""
-        for frame, outcome in zip(frames, made, strict=True):
+    def add_built(
+        self, batch: BuiltBatch, frames: Sequence[Frame], made: Sequence[BuildResult], *, is_cut_off: bool = False
+    ) -> None:
+        """Add documents to a batch, given the build result of each. Raises StoreError.
+
+        is_cut_off: further documents have arrived, which may include the reports of the last one.
+        """
+        whole: list[CandidateRecord] = []
+        for frame, outcome in self._with_channels_counted(batch, frames, made):
             if isinstance(outcome, BuiltRecord):
-                batch.candidates.append(CandidateRecord(outcome, (frame,)))
+                whole.append(CandidateRecord(outcome, (frame,)))
             elif isinstance(outcome, RejectedDocument):
                 batch.reject([frame], outcome.reason)
             elif isinstance(outcome, SkippedAttempt):
@@ -242,10 +260,47 @@ class Recorder:
                         slip=frame.slip,
                     )
                 )
+        # A router passes on a call together with its reports.
+        cut_off = frames[-1] if is_cut_off and frames and frames[-1].slip and not frames[-1].prepared else None
+        self._add_unless_awaited(batch, whole, cut_off)
+
+    def _with_channels_counted(
+        self, batch: BuiltBatch, frames: Sequence[Frame], made: Sequence[BuildResult]
+    ) -> list[tuple[Frame, BuildResult]]:
+        """Return each document with its result, after the other rows of its Asterisk channels have amended it."""
+        counted = self.channels.count(frames, lambda index: self._read(frames[index]))
+        batch.channel_rows += counted.rows
+        results = list(zip(frames, made, strict=True))
+        for index, call in counted.changed.items():
+            frame = frames[index] if call is None else amended_frame(frames[index], call)
+            results[index] = (
+                frame,
+                SkippedAttempt() if call is None else self.builder.build_all([frame], batch.now_ms)[0],
+            )
+        return results
+
+    def _add_unless_awaited(self, batch: BuiltBatch, whole: Sequence[CandidateRecord], cut_off: Frame | None) -> None:
+        """Add the records of complete calls, or their documents if they have to be joined with others first."""
+        waits = self.report_waits
+        frames = [cast("Frame", candidate.documents[0]) for candidate in whole]
+        waits.note_recorded(frames)
+        waits.note_new(batch.new, batch.now_ms)
+        postponed: Mapping[int, NewDocument] = {}
+        if cut_off is not None or waits.may_postpone(batch.new, batch.now_ms):
+            calls = {
+                index: (frame, call)
+                for index, frame in enumerate(frames)
+                # A prepared record is of a routed call without reports.
+                if not (frame.slip and frame.prepared) and isinstance(call := self._read(frame), SourceCall)
+            }
+            postponed = waits.postpone(calls, batch.new, batch.now_ms, cut_off)
+        batch.new += postponed.values()
+        batch.candidates += [candidate for index, candidate in enumerate(whole) if index not in postponed]
 
     def add_due_calls(self, batch: BuiltBatch, due_ms: int) -> None:
         """Build the calls that have waited long enough by ``due_ms``, and add them to a batch. Raises StoreError."""
         expiry_ms = expiry_time_ms(due_ms, self._final_time_ms())
+        times = self.report_waits.times(batch.now_ms)
         for waiters in self._waiting.due_calls(due_ms, CALLS_DUE, keep_ms=self._times.keep_ms, expiry_ms=expiry_ms):
             sources: list[tuple[PendingDocument, Source]] = []
             for waiter in waiters:
@@ -254,8 +309,9 @@ class Recorder:
                     batch.reject([waiter], source.reason)
                 else:
                     sources.append((waiter, source))
-            gathered = assemble_calls(sources, times=self._times, now_ms=due_ms, expiry_ms=expiry_ms)
+            gathered = assemble_calls(sources, times=times, now_ms=due_ms, expiry_ms=expiry_ms)
             make_joined_legs_wait(gathered)
+            self.report_waits.note_assembled(gathered.calls, batch.now_ms)
             for waiter, reason in gathered.dead:
                 batch.reject([waiter], reason)
             batch.postponed += gathered.postponed
@@ -293,6 +349,8 @@ class Recorder:
             if save_legs is not None:
                 save_legs(db)
             self._save_waiting(db, batch)
+            self.channels.save(db, batch.channel_rows, batch.now_ms)
+            self.report_waits.save(db)
             also(db, outgoing)
 
         spool, position = progress or (b"", None)
@@ -359,6 +417,7 @@ class Recorder:
         keys = [candidate.made.entry.record_key for candidate in candidates]
         keys += [candidate.made.onward.entry.record_key for candidate in candidates if candidate.made.onward]
         keys += [candidate.made.earlier.entry.record_key for candidate in candidates if candidate.made.earlier]
+        keys += [key for candidate in candidates for key in candidate.made.keys_with_other_legs]
         rows = self._vault.find(keys)
         contents = {key: row.content for key, row in rows.items() if row.tx_id is not None}
         added: dict[bytes, Sequence[Frame | PendingDocument]] = {}
@@ -420,6 +479,8 @@ class Recorder:
 
 def _as_recorded(made: BuiltRecord, contents: Mapping[bytes, bytes]) -> BuiltRecord:
     """Return a row's record as release 1.9 built it, if that is the one in the vault. contents: by record key."""
+    if earlier_key := next((key for key in made.keys_with_other_legs if contents.get(key) == made.entry.content), None):
+        return replace_fields(made, entry=replace_fields(made.entry, record_key=earlier_key), onward=None)
     is_recorded = contents.get(made.entry.record_key) == made.entry.content
     return made.earlier if made.earlier and not is_recorded and made.earlier.entry.record_key in contents else made
 

@@ -102,7 +102,9 @@ class SpoolProcessor:
             for damage in reading.batch.damages:
                 reason = f"{damage.error.sentence()}: {damage.records} records"
                 batch.dead.append(DeadLetter(damage.data, 0, "spool", reason))
-            self._recorder.add_built(batch, reading.batch.frames, reading.made.result())
+        frames = [frame for reading in readings for frame in reading.batch.frames]
+        made = [result for reading in readings for result in reading.made.result()]
+        self._recorder.add_built(batch, frames, made, is_cut_off=end.sequence < self._spool.end.sequence)
         with batch_turn(len(batch.candidates)):
             self._commit(batch, end)
         return True

@@ -11,19 +11,23 @@ import sqlite3
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
+from typing import Final
 
 from ledger.errors import StoreError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.spool_files import spool_id
 from ledgerd.intake.agent.agent_service import PURGE_POLL_S, PURGE_S, AgentService, VaultLocation
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
+from ledgerd.intake.agent.building.report_waits import ReportWaits
 from ledgerd.intake.agent.inputs.intake import Intake
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.agent.spool.writer import SpoolWriter
 from ledgerd.intake.agent.spool_processor import align_spool_with_outbox
+from ledgerd.intake.cdr.platforms.base import DocumentKind
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.intake.vault.vault import Vault
+
+REPORT_KINDS: Final = frozenset({DocumentKind.RTPENGINE, DocumentKind.VQ_REPORT, DocumentKind.RTCP_XR})
 
 
 class SpoolService(AgentService):
@@ -48,12 +52,19 @@ class SpoolService(AgentService):
         for notice in self._spool.notices:
             self._log.warning("spool: repaired at start", notice=notice)
         self._writer = SpoolWriter(self._spool, now_ms)
+        self._reports_end = 0
+
+        def note_stored(kind: int, documents: Iterable[bytes]) -> None:
+            if kind in REPORT_KINDS:
+                self._reports_end = self._spool.end.sequence
+            on_stored(kind, documents)
+
         self.intake = Intake(
             self._writer,
             add_dead_letters=self._letter_handler.add_rejected,
             has_room=lambda: self.has_room,
             where=directory,
-            on_stored=on_stored,
+            on_stored=note_stored,
             sensitive=sensitive,
         )
         self.intake_counters = self.intake.counters
@@ -65,8 +76,13 @@ class SpoolService(AgentService):
 
     @property
     @abstractmethod
-    def join_timeouts(self) -> JoinTimeouts:
-        """Return how long documents wait for others of their call."""
+    def report_waits(self) -> ReportWaits:
+        """Return what decides which calls wait for their quality reports."""
+
+    @property
+    def has_unread_reports(self) -> bool:
+        """Whether quality reports are still in the spool, so that their calls are not known."""
+        return self._spool.cursor.sequence < self._reports_end
 
     def _open_directory(self, stack: contextlib.ExitStack) -> None:
         self._spool = Spool(self.directory, reserve_bytes=self._reserve_bytes)

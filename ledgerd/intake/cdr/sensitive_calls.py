@@ -23,6 +23,7 @@ from ledgerd.intake.cdr.emergency import is_emergency_call
 from ledgerd.intake.cdr.numbers import normalize_party
 from ledgerd.intake.cdr.pair_linker import PairLinker
 from ledgerd.intake.cdr.partner_references import PartnerReferences, announcement_id
+from ledgerd.intake.cdr.platforms.amended_rows import is_amended, read_amended
 from ledgerd.intake.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.intake.cdr.platforms.fields import UNSET, decode_object
 from ledgerd.intake.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
@@ -268,10 +269,12 @@ def extent_of(call: SourceCall) -> Extent:
 
 
 def parse_stored(adapter: Adapter, document: bytes) -> Source:
-    """Parse a document that the agent has stored: a platform's own, or the one that replaced it for a sensitive call.
+    """Parse a document that the agent has stored: a platform's own, an amended row, or that of a sensitive call.
 
     Raises EncodingError or FieldError.
     """
+    if is_amended(document):
+        return read_amended(adapter, document)
     return read_reduced(document) if is_reduced(document) else adapter.parse(document)
 
 

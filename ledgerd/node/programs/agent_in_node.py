@@ -154,5 +154,5 @@ class AgentInNode:
             connection=LocalNode(self._app[LOCAL_API]),
             reserve_bytes=config.reserve_mib * MIB,
             sources=config.sources,
-            times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s, config.watch),
+            times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s),
         )

@@ -53,7 +53,7 @@ async def running_intake(
         carrier.spool,
         read_secret(carrier.secret),
         adapters=adapters,
-        times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s, config.watch),
+        times=read_join_timeouts(config.sources, config.incomplete_call_timeout_s),
         sensitive=parse_sensitive(config.sensitive, config.region),
         reserve_bytes=config.reserve_mib * MIB,
         final_time_ms=partial(latest_final_time_ms, accounts),

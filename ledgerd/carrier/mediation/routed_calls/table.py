@@ -24,6 +24,7 @@ from ledgerd.intake.cdr.call_routes import (
     talk_seconds,
 )
 from ledgerd.intake.cdr.partner_references import CallPartners, PartnerReferences, parse_all_trunks
+from ledgerd.intake.cdr.platforms.amended_rows import has_side_removed
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
@@ -380,6 +381,8 @@ class RoutingTable:
     def _may_lack_side(self, call: SourceCall, matched: MatchedTrunks) -> bool:
         """Return whether an answered call has one trunk, although its CDR is meant to describe both sides."""
         if len(matched.trunks) != 1 or not self.holds_one_sided or call.is_sensitive or not talk_seconds(call):
+            return False
+        if has_side_removed(call.raw):
             return False
         # The other side of a single leg, or of a file that was imported for one partner, has a CDR of its own.
         # ``SingleLegs`` counts those, and sensitive calls.

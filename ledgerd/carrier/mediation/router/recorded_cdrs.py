@@ -5,8 +5,6 @@ Source: docs/settle/balances.md, "Correct your trunks".
 
 from __future__ import annotations
 
-import csv
-import io
 from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 from functools import cache
@@ -18,11 +16,13 @@ from ledgerd.carrier.mediation.routed_calls.held_calls import Documents
 from ledgerd.carrier.mediation.router.sorter import CallSorter
 from ledgerd.intake.agent.building.build_results import content_hash_input
 from ledgerd.intake.cdr.joining import has_several_documents, split_documents
+from ledgerd.intake.cdr.platforms.amended_rows import is_amended
 from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind, decode_or_none
 from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter, export_adapter, preset_adapter
 from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.intake.cdr.platforms.row_documents import encode_csv_row
 from ledgerd.intake.cdr.sensitive_calls import is_reduced
 
 
@@ -74,7 +74,7 @@ class CdrRecovery:
     def _presets_for(self, raw: bytes, setup_ms: int) -> Iterator[Adapter]:
         """Yield the presets that can read a CDR, each in a time zone that gives the recorded time."""
         for name in preset_names():
-            call = self._sorter.parse(DocumentKind.MAPPED, preset_adapter(f"{name}@UTC").document_of(raw))
+            call = self._sorter.parse(DocumentKind.MAPPED, _document_of(preset_adapter(f"{name}@UTC"), raw))
             if isinstance(call, SourceCall) and (zone := _zone_with_offset(call.setup_ms - setup_ms, setup_ms)):
                 yield preset_adapter(f"{name}@{zone}")
 
@@ -96,8 +96,8 @@ def _city_zones() -> list[str]:
 
 def _document_of(adapter: Adapter, raw: bytes) -> bytes:
     """Return the document from which an adapter would have made a raw CDR."""
+    if is_amended(raw):
+        return raw
     if adapter.kind is DocumentKind.ASTERISK_CSV and (fields := decode_or_none(raw, dict[str, str])) is not None:
-        row = io.StringIO()
-        csv.writer(row, quoting=csv.QUOTE_ALL, lineterminator="").writerow(fields.values())
-        return row.getvalue().encode()
+        return encode_csv_row(fields.values())
     return adapter.document_of(raw) if isinstance(adapter, MappedAdapter) else raw

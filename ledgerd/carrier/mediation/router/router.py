@@ -79,6 +79,7 @@ from ledgerd.carrier.mediation.router.work_plans import WorkPlans
 from ledgerd.intake.agent.agent_service import VaultLocation
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
+from ledgerd.intake.agent.building.report_waits import ReportWaits
 from ledgerd.intake.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
 from ledgerd.intake.agent.spool.spool import RESERVE_BYTES, SpoolBatch
 from ledgerd.intake.agent.spool_service import SpoolService
@@ -178,7 +179,7 @@ class Router(SpoolService):
             on_stored=self._note_stored,
         )
 
-        self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
+        self.sorter = CallSorter(settings.adapters.by_kind, self._waiting, replace(settings.times, region=region))
         try:
             self._open_store(table)
             self.numbers = NumberReader(region, self.store.held.read_evidence())
@@ -234,9 +235,9 @@ class Router(SpoolService):
             self._note_gap(db)
 
     @property
-    def join_timeouts(self) -> JoinTimeouts:
-        """Return how long documents wait for others of their call."""
-        return self._settings.times
+    def report_waits(self) -> ReportWaits:
+        """Return what decides which calls wait for their quality reports."""
+        return self.sorter.report_waits
 
     @property
     def history_ms(self) -> int:
@@ -532,6 +533,8 @@ class Router(SpoolService):
         def save(db: sqlite3.Connection) -> None:
             nonlocal added_parts
             self.store.save_step(db, step, manifest)
+            self.sorter.channels.save(db, step.channel_rows, step.now_ms)
+            self.sorter.report_waits.save(db)
             if step.changes_parts:
                 added_parts = self._save_parts(db, step)
 
@@ -613,6 +616,7 @@ class Router(SpoolService):
         if not time_ms:
             return
         before_ms = time_ms - HOLD_MS
+        await self._in_thread(partial(self.sorter.channels.delete_expired, time_ms))
 
         expired = 0
         has_more = True

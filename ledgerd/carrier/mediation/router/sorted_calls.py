@@ -25,6 +25,7 @@ from ledgerd.intake.agent.building.pending_documents import NewDocument, Pending
 from ledgerd.intake.agent.building.routed_sides import BatchReceipt
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
 from ledgerd.intake.cdr.call_routes import CallRoute, talk_seconds
+from ledgerd.intake.cdr.channels.rows import ChannelRow
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
 from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
@@ -70,6 +71,8 @@ class SortedCalls:
     """With the next two, the numbers of waiting documents."""
     rejected_parts: list[int] = field(default_factory=list)
     postponed_parts: list[tuple[int, int]] = field(default_factory=list)
+    channel_rows: list[ChannelRow] = field(default_factory=list)
+    """The new rows of Asterisk, which are remembered."""
     has_more_due: bool = False
     """Whether more calls may be ready to be joined than one step takes."""
     is_partly_delivered: bool = False

@@ -8,8 +8,8 @@ Source: docs/operate/service.md, "Where a call goes".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from functools import lru_cache
+from collections.abc import Container, Iterable, Mapping
+from functools import cached_property, lru_cache
 from typing import Final
 
 from ledger.codec import encode
@@ -25,6 +25,7 @@ from ledgerd.intake.agent.building.call_assembly import (
     document_role,
     make_joined_legs_wait,
 )
+from ledgerd.intake.agent.building.channel_history import ChannelHistory, amended_frame
 from ledgerd.intake.agent.building.pending_documents import (
     DocumentRole,
     NewDocument,
@@ -32,6 +33,7 @@ from ledgerd.intake.agent.building.pending_documents import (
     PendingDocuments,
     expiry_time_ms,
 )
+from ledgerd.intake.agent.building.report_waits import ReportWaits
 from ledgerd.intake.agent.dead_letters.queue import DeadLetter
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.agent.spool.spool import SpoolBatch
@@ -54,6 +56,16 @@ class CallSorter:
         self._parts = parts
         self._times = times
 
+    @cached_property
+    def channels(self) -> ChannelHistory:
+        """The recent rows of Asterisk."""
+        return ChannelHistory(self._parts.vault)
+
+    @cached_property
+    def report_waits(self) -> ReportWaits:
+        """What decides which calls wait for their quality reports."""
+        return ReportWaits(self._parts, self._times, lambda frame: self._read_row(frame, None))
+
     def sort_new(self, batch: SpoolBatch, step: SortedCalls, trunks_version: bytes, final_ms: int) -> None:
         """Route the complete calls in a batch of the spool, and the calls whose parts have waited long enough.
 
@@ -70,18 +82,46 @@ class CallSorter:
 
         results = [decode_worker_result(frame.prepared, trunks_version) if frame.prepared else None for frame in frames]
         sources = list(map(self._read_row, frames, results, strict=False))
-        calls = list[WholeCall]()
-        fates = list[RoutedCall | RowFate]()
-        for frame, source, from_worker in zip(frames, sources, results, strict=True):
+        counted = self.channels.count(frames, sources.__getitem__)
+        step.channel_rows += counted.rows
+        whole = dict[int, tuple[Frame, SourceCall]]()
+        fates = dict[int, RoutedCall | RowFate]()
+        for index, frame in enumerate(frames):
+            source = counted.changed.get(index, sources[index])
+            if source is None:
+                fates[index] = "repeated"
+                continue
+            kept = frame
+            if index in counted.changed and isinstance(source, SourceCall):
+                kept = amended_frame(frame, source)
+                results[index] = None
             # A worker has results only for whole calls.
-            if isinstance(source, SourceCall) and (from_worker is not None or not self._times.call_wait_ms(source)):
-                routed = RoutedCall([(frame.kind, frame.document)], frame.time_ms, source.end_ms)
-                calls.append(WholeCall(routed, source, from_worker))
-                fates.append(routed)
+            if isinstance(source, SourceCall) and (results[index] is not None or not self._times.call_wait_ms(source)):
+                whole[index] = kept, source
             else:
-                fates.append(self._set_aside(frame, source, step))
+                fates[index] = self._set_aside(kept, source, step)
+
+        calls = list[WholeCall]()
+        postponed = self._postpone_awaited(whole, step)
+        for index, (frame, call) in whole.items():
+            if index in postponed:
+                fates[index] = "incomplete"
+            else:
+                fates[index] = routed = RoutedCall([(frame.kind, frame.document)], frame.time_ms, call.end_ms)
+                calls.append(WholeCall(routed, call, results[index]))
         step.add_new(calls)
-        step.rows += zip(map(_origin_of, frames, sources, strict=False), fates, strict=True)
+        step.rows += [(_origin_of(frame, sources[index]), fates[index]) for index, frame in enumerate(frames)]
+
+    def _postpone_awaited(self, whole: Mapping[int, tuple[Frame, SourceCall]], step: SortedCalls) -> Container[int]:
+        """Keep the complete calls that have to be joined with other documents first; return their indexes."""
+        waits = self.report_waits
+        waits.note_recorded(frame for frame, _ in whole.values())
+        waits.note_new(step.new_parts, step.now_ms)
+        if not waits.may_postpone(step.new_parts, step.now_ms):
+            return ()
+        postponed = waits.postpone(whole, step.new_parts, step.now_ms)
+        step.new_parts += postponed.values()
+        return postponed
 
     def _read_row(self, frame: Frame, from_worker: WorkerResult | None) -> Source | str:
         reading = frame.reading if from_worker is None else from_worker.reading
@@ -115,6 +155,7 @@ class CallSorter:
         due = self._parts.due_calls(due_ms, CALLS_DUE, keep_ms=self._times.keep_ms, expiry_ms=expiry_ms)
         step.has_more_due = len(due) >= CALLS_DUE
         joined = list[WholeCall]()
+        times = self.report_waits.times(step.now_ms)
         for parts in due:
             sources = []
             for part in parts:
@@ -123,8 +164,9 @@ class CallSorter:
                     step.reject_part(part, source)
                 else:
                     sources.append((part, source))
-            assembled = assemble_calls(sources, times=self._times, now_ms=due_ms, expiry_ms=expiry_ms)
+            assembled = assemble_calls(sources, times=times, now_ms=due_ms, expiry_ms=expiry_ms)
             make_joined_legs_wait(assembled)
+            self.report_waits.note_assembled(assembled.calls, step.now_ms)
             for part, reason in assembled.dead:
                 step.reject_part(part, reason)
             step.postponed_parts += assembled.postponed

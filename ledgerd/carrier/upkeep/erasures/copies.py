@@ -16,6 +16,7 @@ from ledger.storage.durable_files import disk_errors, is_present
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.carrier.mediation.routed_calls.held_calls import held_documents_in
+from ledgerd.intake.agent.building.channel_history import read_dialled_numbers
 from ledgerd.intake.agent.building.pending_documents import read_waiting_rows
 from ledgerd.intake.agent.dead_letters.queue import QueueEvent
 from ledgerd.intake.agent.inputs.call_journal import find_journals
@@ -97,13 +98,14 @@ def _documents_in_segment(path: Path) -> Iterator[StoredDocument]:
 
 
 def _documents_in_database(database: Path, vault: Vault) -> Iterator[StoredDocument]:
-    """Yield the CDRs of incomplete calls and of held calls."""
+    """Yield the CDRs of incomplete and of held calls, and the numbers in Asterisk's remembered rows."""
     try:
         with read_sqlite(database) as db:
             for stored_kind, taken_ms, name, body in read_waiting_rows(db):
                 kind, document, _ = detach_slip(stored_kind, vault.decrypt_with_member_secret(body, name))
                 yield kind, document, taken_ms
             yield from held_documents_in(db, vault)
+            yield from ((0, numbers, taken_ms) for _, numbers, taken_ms in read_dialled_numbers(db, vault))
     except sqlite3.Error, StoreDamaged:
         raise _unsearchable(database) from None
 

@@ -16,6 +16,7 @@ from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls, RoutedCall
 from ledgerd.carrier.mediation.sources.kept_files import delete_kept_files
 from ledgerd.carrier.upkeep.erasures.copies import documents_in_dead_letters, documents_in_spool
+from ledgerd.intake.agent.building.channel_history import ChannelHistory
 from ledgerd.intake.agent.building.pending_documents import PendingDocuments
 from ledgerd.intake.agent.dead_letters.erasure import (
     ActiveHolds,
@@ -85,8 +86,14 @@ class StoredCdrs:
     def shred(self, target: ErasureTarget, now_ms: int) -> ErasureResult:
         """Delete the dead letters of a person or month, except those under a legal hold. Raises StoreError.
 
-        Also deletes processed data, see ``purge``.
+        Also deletes processed data, see ``purge``, and their numbers in Asterisk's remembered rows.
         """
+
+        def is_erased(numbers: bytes, taken_ms: int) -> bool:
+            match = target.match(self.reader.parse(0, numbers, taken_ms))
+            return match is not None and match.is_sure
+
+        ChannelHistory(self.vault).erase_numbers(is_erased)
         self.purge(now_ms)
         if self.spool is not None:
             delete_kept_files(self.spool)

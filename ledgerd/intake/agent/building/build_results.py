@@ -10,6 +10,7 @@ import msgspec
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.numbers import is_national_number
 from ledgerd.intake.cdr.pair_linker import without_kept_ends
+from ledgerd.intake.cdr.platforms.amended_rows import without_amendment
 from ledgerd.intake.cdr.platforms.questions import without_answer
 from ledgerd.intake.cdr.rows.export_ids import without_export_id
 from ledgerd.intake.vault.entries import EncodedEntry
@@ -55,6 +56,8 @@ class BuiltRecord(msgspec.Struct, array_like=True, tag=3, gc=False):
     """One sentence for each value that was left out, for a sender that waits."""
     earlier: BuiltRecord | None = None
     """The record that release 1.9 made of the same row, if it read other times. It is only ever looked up."""
+    keys_with_other_legs: tuple[bytes, ...] = ()
+    """The keys that an amended row may have had before, when its channels gave it another leg."""
 
 
 class PreparedRecord(msgspec.Struct, array_like=True, gc=False):
@@ -89,4 +92,4 @@ def content_hash_input(platform: str, raw: str) -> str:
 
     The vault stores a keyed hash of this text as ``content``.
     """
-    return f"{platform}/{without_kept_ends(without_answer(without_export_id(raw)))}"
+    return f"{platform}/{without_kept_ends(without_answer(without_export_id(without_amendment(raw))))}"

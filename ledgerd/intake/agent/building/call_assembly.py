@@ -17,6 +17,7 @@ from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
 from ledgerd.intake.agent.building.pending_documents import DocumentRole, PendingDocument
 from ledgerd.intake.agent.dead_letters.waiting_cdrs import waiting_for
+from ledgerd.intake.cdr.emergency import is_emergency_call
 from ledgerd.intake.cdr.joining import (
     add_quality_reports,
     group_key,
@@ -25,6 +26,7 @@ from ledgerd.intake.cdr.joining import (
     merge_call,
     merge_call_documents,
 )
+from ledgerd.intake.cdr.platforms.asterisk_rows_of_call import ADAPTER_NAMES as ASTERISK
 from ledgerd.intake.cdr.platforms.asterisk_rows_of_call import mark_failed_dials
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.intake.cdr.platforms.parsed_calls import LEGS, PARTIAL, PartRole, Source, SourceCall, SourcePart
@@ -52,6 +54,8 @@ class JoinTimeouts:
     """How long parts of an incomplete call wait before they become dead letters."""
     wait_ms: Mapping[str, int] = field(default_factory=dict)
     """How long a complete call waits for quality reports, by platform."""
+    region: str = ""
+    """The country whose emergency numbers are recognised."""
 
     def report_wait_ms(self, platform: str) -> int:
         """Return how long a complete call of ``platform`` waits for quality reports."""
@@ -61,11 +65,13 @@ class JoinTimeouts:
         """Return how long a complete call waits before its record is built.
 
         It may wait for quality reports, for a corrected document if a field name is probably mistyped, and for other
-        documents that the platform writes for the same call.
+        documents that the platform writes for the same call. An emergency call waits for no report.
         """
-        return max(
-            self.report_wait_ms(call.platform), CORRECTION_MS if call.is_mistyped else 0, GROUP_MS if call.group else 0
-        )
+        may_fail_over = not call.answer_ms and call.platform in ASTERISK
+        wait_ms = self.wait_ms.get(call.platform, GROUP_MS if may_fail_over else 0)
+        if wait_ms and is_emergency_call(call.callee, call.request_uri, self.region):
+            wait_ms = 0
+        return max(wait_ms, CORRECTION_MS if call.is_mistyped else 0, GROUP_MS if call.group else 0)
 
 
 class AssembledCall(NamedTuple):
@@ -229,7 +235,11 @@ def _absorb_failed_attempts(wholes: list[_CompleteCall]) -> list[_CompleteCall]:
     if len(wholes) < 2:
         return wholes
     marked = mark_failed_dials([whole.call for whole in wholes])
-    wholes = [whole._replace(call=call) for whole, call in zip(wholes, marked, strict=True)]
+    # Only the later row shows that a row was an attempt, and that one may be recorded now.
+    wholes = [
+        whole if call is whole.call else whole._replace(call=call, due_ms=0)
+        for whole, call in zip(wholes, marked, strict=True)
+    ]
     kept: list[_CompleteCall] = []
     for whole in sorted(wholes, key=lambda each: (not each.call.answer_ms, -each.call.end_ms, -each.call.sip_code)):
         outcome = next((other for other in kept if is_failed_attempt(whole.call, other.call)), None)
@@ -308,8 +318,10 @@ def _join_first_match(
             result.dead.append((end, DUPLICATE_EVENT))
             continue
         try:
-            due_ms = max(begin.taken_ms, end.taken_ms) + times.report_wait_ms(first.platform)
-            whole = _CompleteCall(merge_call(first, last), [begin, end], due_ms)
+            call = merge_call(first, last)
+            is_urgent = is_emergency_call(call.callee, call.request_uri, times.region)
+            due_ms = max(begin.taken_ms, end.taken_ms) + (0 if is_urgent else times.report_wait_ms(first.platform))
+            whole = _CompleteCall(call, [begin, end], due_ms)
         except FieldError as error:
             reason = error.sentence()
             result.dead.append((end, reason))

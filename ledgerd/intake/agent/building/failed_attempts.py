@@ -19,6 +19,7 @@ from ledgerd.intake.agent.building.record_builder import RecordBuilder
 from ledgerd.intake.agent.building.record_drafter import CallToBuild
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.cdr.joining import first_document, is_failed_attempt, with_second_identity
+from ledgerd.intake.cdr.platforms.amended_rows import is_amended
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, DocumentKind
 from ledgerd.intake.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
@@ -118,5 +119,5 @@ class AttemptConflicts:
         for other, adapter in self._builder.settings.adapters.items():
             if self._vault.content_hash(content_hash_input(adapter.name, text).encode()) == content:
                 yield other, raw
-        is_row = kind == DocumentKind.MAPPED and not is_reduced(raw)
+        is_row = kind == DocumentKind.MAPPED and not is_reduced(raw) and not is_amended(raw)
         yield kind, b"[%b,%b]" % (encode_row(platform), raw) if is_row else raw

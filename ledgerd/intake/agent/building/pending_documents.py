@@ -10,12 +10,14 @@ Source: docs/connect/agent.md, "Multi-part calls".
 from __future__ import annotations
 
 import sqlite3
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
 from ledgerd.base.runtime.clock import confirmed_ms
+from ledgerd.intake.agent.building import channel_history
 from ledgerd.intake.agent.spool.frames import attach_slip, detach_slip
 from ledgerd.intake.cdr.call_routes import account_of_slip
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
@@ -38,6 +40,11 @@ _SCHEMA: Final = (
     "CREATE INDEX IF NOT EXISTS waiting_pending_due ON waiting (due_ms, call) WHERE body IS NOT NULL",
     "CREATE INDEX IF NOT EXISTS waiting_pending_call ON waiting (call) WHERE body IS NOT NULL",
     "CREATE INDEX IF NOT EXISTS waiting_finished_due ON waiting (due_ms) WHERE body IS NULL",
+    """CREATE TABLE IF NOT EXISTS reported_platform (
+        platform TEXT PRIMARY KEY,
+        matched_ms INTEGER NOT NULL         -- when a quality report last matched one of its calls
+    )""",
+    *channel_history.SCHEMA,
 )
 
 PARTS_MAX: Final = 1_000
@@ -101,11 +108,12 @@ class PendingDocuments:
 
     Attributes:
         count: number of documents that wait, without finished ones.
+        vault: where they are stored.
     """
 
     def __init__(self, vault: Vault) -> None:
-        """Create the table if it is missing. Raises StoreError."""
-        self._vault = vault
+        """Create the tables if they are missing. Raises StoreError."""
+        self.vault = vault
         with vault.transaction() as db:
             for statement in _SCHEMA:
                 db.execute(statement)
@@ -132,7 +140,7 @@ class PendingDocuments:
 
         A wait of at least ``keep_ms`` is the timeout of an incomplete call, and must also have ended by ``expiry_ms``.
         """
-        with self._vault.read_connection() as db:
+        with self.vault.read_connection() as db:
             # Without INDEXED BY, SQLite would read all calls to find the distinct ones.
             query = """SELECT DISTINCT call FROM waiting INDEXED BY waiting_pending_due
                 WHERE due_ms <= ? AND body IS NOT NULL AND (due_ms <= ? OR due_ms - taken_ms < ?) LIMIT ?"""
@@ -142,6 +150,21 @@ class PendingDocuments:
                 ORDER BY due_ms > ?, role, CASE role WHEN ? THEN -number ELSE number END LIMIT ?"""
             found = [db.execute(query, (call, now_ms, DocumentRole.QUALITY, PARTS_MAX)).fetchall() for call in calls]
         return [self._decrypt(rows) for rows in found]
+
+    def roles_of_calls(
+        self, calls: Sequence[tuple[bytes, bytes]], new: Sequence[NewDocument] = ()
+    ) -> dict[tuple[bytes, bytes], set[DocumentRole]]:
+        """Return the roles of the waiting and the ``new`` documents of calls, each given by its key and its slip."""
+        roles_by_name = defaultdict[bytes, set[DocumentRole]](set)
+        for document in new:
+            roles_by_name[self._call_hash(document.call, document.slip)].add(document.role)
+        names = {call: self._call_hash(*call) for call in calls}
+        query = "SELECT role FROM waiting INDEXED BY waiting_pending_call WHERE call = ? AND body IS NOT NULL"
+        if self.count:
+            with self.vault.read_connection() as db:
+                for name in names.values():
+                    roles_by_name[name].update(DocumentRole(role) for (role,) in db.execute(query, (name,)))
+        return {call: roles_by_name[name] for call, name in names.items()}
 
     def redate_future(self, now_ms: int, final_ms: int) -> None:
         """Begin the wait again for documents that arrived while the clock was far ahead. Raises StoreError.
@@ -153,23 +176,23 @@ class PendingDocuments:
         table = "waiting INDEXED BY waiting_pending_due"
         is_future = "body IS NOT NULL AND due_ms > :limit AND taken_ms > :limit"
         values = {"now": now_ms, "limit": now_ms + FINAL_LAG_MS}
-        with self._vault.read_connection() as db:
+        with self.vault.read_connection() as db:
             if db.execute(f"SELECT 1 FROM {table} WHERE {is_future}", values).fetchone() is None:  # noqa: S608
                 return
-        with self._vault.transaction() as db:
+        with self.vault.transaction() as db:
             db.execute(f"UPDATE {table} SET taken_ms = :now, due_ms = :now WHERE {is_future}", values)  # noqa: S608
 
     def calls_by_number(self) -> dict[int, bytes]:
         """Return the call of each waiting document that is not a quality report."""
         query = "SELECT number, call FROM waiting INDEXED BY waiting_pending_call WHERE body IS NOT NULL AND role <> ?"
-        with self._vault.read_connection() as db:
+        with self.vault.read_connection() as db:
             return dict(db.execute(query, (DocumentRole.QUALITY,)))
 
     def read(self, numbers: Sequence[int]) -> list[PendingDocument]:
         """Return those of some documents that still wait."""
         query = """SELECT number, call, role, kind, taken_ms, document, body FROM waiting
             WHERE number IN (SELECT value FROM json_each(?)) AND body IS NOT NULL"""
-        with self._vault.read_connection() as db:
+        with self.vault.read_connection() as db:
             rows = db.execute(query, (str(list(numbers)),)).fetchall()
         return self._decrypt(rows)
 
@@ -185,7 +208,7 @@ class PendingDocuments:
                 slip=slip,
             )
             for number, call, role, stored_kind, taken_ms, name, body in rows
-            for kind, document, slip in [detach_slip(stored_kind, self._vault.decrypt_with_member_secret(body, name))]
+            for kind, document, slip in [detach_slip(stored_kind, self.vault.decrypt_with_member_secret(body, name))]
         ]
 
     def add(
@@ -200,9 +223,9 @@ class PendingDocuments:
         added = 0
         for new in documents:
             name = self._document_hash(new.kind, new.document, new.slip)
-            call = self._vault.content_hash(b"call/" + new.call + account_of_slip(new.slip).encode())
+            call = self._call_hash(new.call, new.slip)
             kind, data = attach_slip(new.kind, new.document, new.slip)
-            body = self._vault.encrypt_with_member_secret(data, name)
+            body = self.vault.encrypt_with_member_secret(data, name)
             if db.execute(insert, (name, call, new.role, kind, new.taken_ms, new.due_ms, body)).rowcount:
                 added += 1
             else:
@@ -243,6 +266,9 @@ class PendingDocuments:
         name = self._document_hash(kind, document, slip)
         db.execute("DELETE FROM waiting WHERE document = ? AND body IS NULL", (name,))
 
+    def _call_hash(self, key: bytes, slip: bytes) -> bytes:
+        return self.vault.content_hash(b"call/" + key + account_of_slip(slip).encode())
+
     def _document_hash(self, kind: int, document: bytes, slip: bytes) -> bytes:
         # The carrier's chain gets the same documents once for each side of a call.
-        return self._vault.content_hash(b"document%b/%d/" % (account_of_slip(slip).encode(), kind) + document)
+        return self.vault.content_hash(b"document%b/%d/" % (account_of_slip(slip).encode(), kind) + document)

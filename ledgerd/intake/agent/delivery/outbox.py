@@ -44,6 +44,7 @@ from ledgerd.intake.agent.building.build_results import content_hash_input
 from ledgerd.intake.cdr.account_tags import account_tag
 from ledgerd.intake.cdr.call_routes import RoutingSlip, decode_routes, encode_slip
 from ledgerd.intake.cdr.joining import has_several_documents
+from ledgerd.intake.cdr.platforms.amended_rows import is_amended
 from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.intake.cdr.sensitive_calls import is_reduced
@@ -417,7 +418,7 @@ class OriginalDocuments:
         raw = next((field.value for field in private.fields if field.name == "raw"), b"") if private else b""
         if not raw or item.kind == NO_DOCUMENT or has_several_documents(raw):
             return raw, False
-        if item.kind != DocumentKind.MAPPED or is_reduced(raw):
+        if item.kind != DocumentKind.MAPPED or is_reduced(raw) or is_amended(raw):
             return raw, True
         row = raw.decode("utf-8", "replace")
         content = self._vault.find([item.record_key])[item.record_key].content

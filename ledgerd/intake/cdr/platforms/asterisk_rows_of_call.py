@@ -8,7 +8,7 @@ queues".
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,7 +16,11 @@ from msgspec.structs import replace
 from ledgerd.intake.cdr.platforms.fields import Values, decode_object
 from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
 
+ADAPTER_NAMES: Final = frozenset({"asterisk", "asterisk-json"})
+OPTIMISED_S_MAX: Final = 2
+"""A Local channel that is optimised away ends within this time of the answer. Its caller's next row has the call."""
 _INNER_HALF: Final = re.compile(r"Local/.+;2")
+_LONG_NUMBER: Final = re.compile(r"(?:PJSIP|SIP|IAX2|DAHDI)/(?:[^&,]*[/:])?\+?[0-9]{7,}", re.IGNORECASE)
 
 
 def shared_caller_channel(values: Values, *, is_answered: bool) -> str:
@@ -35,7 +39,7 @@ def mark_failed_dials(calls: Sequence[SourceCall]) -> list[SourceCall]:
     """Return the calls, with each unanswered row as an attempt if the caller's channel dialled again after it."""
     rows_by_channel: dict[str, list[int]] = {}
     for index, call in enumerate(calls):
-        if call.platform in {"asterisk", "asterisk-json"} and not call.group:
+        if call.platform in ADAPTER_NAMES and not call.group:
             values = Values(
                 {name.lower(): value for name, value in decode_object(call.raw.encode("utf-8", "replace")).items()}, []
             )
@@ -53,6 +57,19 @@ def mark_failed_dials(calls: Sequence[SourceCall]) -> list[SourceCall]:
 def _dial_order(row: SourceCall) -> tuple[int, int, int, str]:
     """Order rows by their times, which have whole seconds, and then by their sequence numbers."""
     return row.end_ms, row.answer_ms, row.invite_cseq, row.from_tag
+
+
+def dials_long_number(arguments: str) -> bool:
+    """Return whether the only target in the arguments of ``Dial()`` is a number that is too long for an extension."""
+    targets = arguments.partition(",")[0]
+    return "&" not in targets and _LONG_NUMBER.match(targets) is not None
+
+
+def is_forwarded_outside(fields: Mapping[str, object]) -> bool:
+    """Return whether the inner half of a Local channel has talked to an outside number. No other row has that trunk."""
+    seconds = str(fields.get("billsec", "")).partition(".")[0]
+    has_talk = seconds.isascii() and seconds.isdecimal() and float(seconds) > OPTIMISED_S_MAX
+    return has_talk and dials_long_number(str(fields.get("lastdata", "")))
 
 
 def is_inner_local_channel(channel: str, unique_id: str, linked_id: str) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -48,6 +48,13 @@ def split_json_lines(body: bytes) -> tuple[list[bytes], bool]:
             raise
     check_document_count(len(lines))
     return lines, True
+
+
+def encode_csv_row(cells: Iterable[str]) -> bytes:
+    """Return the document from which ``read_row`` reads these cells."""
+    row = io.StringIO()
+    csv.writer(row, quoting=csv.QUOTE_ALL, lineterminator="").writerow(cells)
+    return row.getvalue().encode()
 
 
 def read_row(document: bytes) -> tuple[list[str], str]:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from ledgerd.intake.cdr.joining import call_documents
 from ledgerd.intake.cdr.numbers import DIGITS_MIN
+from ledgerd.intake.cdr.platforms.amended_rows import with_amended_fields
 from ledgerd.intake.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction, may_be_outgoing_leg
 from ledgerd.intake.cdr.platforms.mapping.export_rows import DETAILS_FIELD
@@ -199,8 +200,9 @@ def parse_call_documents(raw: str) -> Sequence[Mapping[str, object]]:
     """Return the fields of each of a call's documents, without its quality reports."""
     whole = parse_json_or_xml_cdr(raw)
     if whole is not None and "call" not in whole:
-        return [whole]
-    return [parse_json_or_xml_cdr(text.decode()) or {} for text in call_documents(raw.encode("utf-8", "replace"))]
+        return [with_amended_fields(whole)]
+    texts = call_documents(raw.encode("utf-8", "replace"))
+    return [with_amended_fields(parse_json_or_xml_cdr(text.decode()) or {}) for text in texts]
 
 
 @lru_cache(maxsize=1)

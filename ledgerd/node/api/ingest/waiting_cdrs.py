@@ -5,20 +5,23 @@ Source: docs/connect/agent.md, "Questions".
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from ledger.emergency_priority import is_urgent_record
+from ledgerd.base.runtime.clock import now_ms
 from ledgerd.intake.agent.dead_letters.waiting_cdrs import Waiting
+from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.agent.spool_service import SpoolService
 from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
 from ledgerd.node.api.ingest.batch import Parsed
 from ledgerd.node.api.record_intake import IncomingRecord, Outcome, RecordStore, StoredRecordResult
 
-AWAITS_REPORTS: Final = "the call waits for its quality reports, because join_wait_s is set"
+AWAITS_REPORTS: Final = "the call waits for its quality reports"
 
 
 class QuestioningIntake:
@@ -29,7 +32,7 @@ class QuestioningIntake:
     ) -> None:
         self._intake = agent.intake
         self._adapter = agent.adapters.by_kind[DocumentKind.KAMAILIO]
-        self._awaits_reports = agent.join_timeouts.report_wait_ms(self._adapter.name) > 0
+        self._agent = agent
         self._build = build
         self._store = store
 
@@ -37,21 +40,38 @@ class QuestioningIntake:
         """Return the record of each CDR, which is marked if it has to wait."""
         answered = list(map(self._with_answer, documents))
         records = await self._build([document for document, _ in answered])
-        return [
-            self._mark_waiting(record, question) if isinstance(record, IncomingRecord) else record
-            for record, (_, question) in zip(records, answered, strict=True)
-        ]
+        built = {index: record for index, record in enumerate(records) if isinstance(record, IncomingRecord)}
+        awaiting = await self._awaiting_reports(
+            {index: record for index, record in built.items() if not record.refusal}
+        )
+        for index, record in built.items():
+            if reason := answered[index][1] or (AWAITS_REPORTS if index in awaiting else ""):
+                records[index] = replace(record, waits_for=reason)
+        return records
 
-    def _mark_waiting(self, record: IncomingRecord, question: str) -> IncomingRecord:
-        awaits_reports = self._awaits_reports and record.refusal is None and not is_urgent_record(record.item)
-        reason = question or (AWAITS_REPORTS if awaits_reports else "")
-        return replace(record, waits_for=reason) if reason else record
+    async def _awaiting_reports(self, records: Mapping[int, IncomingRecord]) -> Container[int]:
+        """Return the indexes of the calls whose reports may have arrived, or are expected."""
+        agent = self._agent
+        waits = agent.report_waits
+        # This is asked before the waiting documents, because a report moves from the spool to them.
+        is_expected = agent.has_unread_reports or waits.times(now_ms()).report_wait_ms(self._adapter.name) > 0
+        if not (is_expected or agent.unjoined_document_count):
+            return ()
+        ordinary = {index: record for index, record in records.items() if not is_urgent_record(record.item)}
+        if is_expected:
+            return ordinary
+        frames = {index: self._frame_of(record) for index, record in ordinary.items()}
+        return await asyncio.to_thread(waits.with_waiting_reports, frames)
+
+    def _frame_of(self, record: IncomingRecord) -> Frame:
+        return Frame(0, 0, self._adapter.kind, record.cdr)
 
     async def store(self, incoming: Sequence[IncomingRecord]) -> list[Outcome]:
         """Store records durably, and the CDRs of those that wait; return the result of each, in order."""
         if waiting := [FoundDocument(record.cdr) for record in incoming if record.waits_for]:
             await self._intake.keep(self._adapter, waiting)
         others = [record for record in incoming if not record.waits_for]
+        self._agent.report_waits.note_recorded(map(self._frame_of, others))
         stored = iter(await self._store.store(others) if others else ())
         return [
             StoredRecordResult(record.record_key, b"", 0, is_new=True, warnings=(record.waits_for,), is_waiting=True)

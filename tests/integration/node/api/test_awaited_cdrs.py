@@ -161,19 +161,38 @@ def test_sensitive_calls_that_release_1_9_recorded_either_way_are_recognised_eit
         assert node.get("/v1/status")["agent"]["dead_letters"] == 0
 
 
+def post_report(node, cdr):
+    report = (
+        f"VQSessionReport: CallTerm\r\nCallID: {cdr['call_id']}\r\nLocalID: <sip:a@host.test>\r\n"
+        "RemoteID: <sip:b@host.test>\r\nOrigID: <sip:a@host.test>\r\nLocalMetrics:\r\nSessionDesc:PD=PCMA SR=8000\r\n"
+        "PacketLoss:NLR=0.2 JDR=0.0\r\nDelay:RTD=60 IAJ=2\r\nQualityEst:MOSLQ=4.3 MOSCQ=4.2\r\n"
+    )
+    assert (
+        node.ask("/v1/ingest/vq-report", report.encode(), headers={"Content-Type": "application/vq-rtcpxr"})[0] == 202
+    )
+
+
+def test_posted_call_meets_its_waiting_report_without_an_option(tmp_path):
+    plain, heard, later = (recording_kit.cdr(number) for number in range(3))
+    with RecordingNode(tmp_path) as node:
+        node.start()
+        assert node.ask(KAMAILIO, plain)[0] == 201
+        post_report(node, heard)
+        assert node.ask(KAMAILIO, heard)[0] == 202
+        records = wait_until("two records", lambda: len(found := node.final_records()) == 2 and found)
+        # The platform has reports, so its next call waits for one.
+        assert node.ask(KAMAILIO, later)[0] == 202
+    (rated,) = (record for record in records if record["private"]["call_id"]["value"] == heard["call_id"])
+    assert rated["record"]["quality"]["mean"]["mos_milli"] == 4_200
+
+
 def test_call_waits_for_its_report_if_told_to_but_an_emergency_call_does_not(tmp_path):
     config = tmp_path / "node.toml"
     config.write_text('region = "GB"\n[sources.kamailio]\njoin_wait_s = 2\n')
     heard, urgent, spooled = (recording_kit.cdr(n, to=f"sip:{to}@host.test") for n, to in enumerate((1234, 999, 999)))
-    report = (
-        f"VQSessionReport: CallTerm\r\nCallID: {heard['call_id']}\r\nLocalID: <sip:a@host.test>\r\n"
-        "RemoteID: <sip:b@host.test>\r\nOrigID: <sip:a@host.test>\r\nLocalMetrics:\r\nSessionDesc:PD=PCMA SR=8000\r\n"
-        "PacketLoss:NLR=0.2 JDR=0.0\r\nDelay:RTD=60 IAJ=2\r\nQualityEst:MOSLQ=4.3 MOSCQ=4.2\r\n"
-    )
     with RecordingNode(tmp_path, "--config", config) as node:
         node.start()
-        as_report = {"Content-Type": "application/vq-rtcpxr"}
-        assert node.ask("/v1/ingest/vq-report", report.encode(), headers=as_report)[0] == 202
+        post_report(node, heard)
         assert [node.ask(KAMAILIO, each)[0] for each in (heard, urgent)] == [202, 201]
         assert node.ask(KAMAILIO, spooled, headers=ASYNC)[0] == 202
         records = wait_until("three records", lambda: len(found := node.final_records()) == 3 and found)

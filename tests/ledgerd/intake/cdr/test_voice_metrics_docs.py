@@ -118,13 +118,7 @@ def test_linked_pages_exist(name):
 
 
 @pytest.mark.parametrize(
-    ("sources", "watches", "wait_s"),
-    [
-        ({}, {"cdr": {"source": "cucm-cdr"}}, 0),
-        ({}, {"quality": {"source": "cucm-cmr"}}, 180),
-        ({"cucm-cmr": {}}, {}, 180),
-        ({"cucm-cmr": {}, "cucm-cdr": {"join_wait_s": 20}}, {}, 20),
-    ],
+    ("sources", "wait_s"), [({}, 180), ({"cucm-cdr": {"join_wait_s": 20}}, 20), ({"cucm-cdr": {"join_wait_s": 0}}, 0)]
 )
-def test_calls_of_cucm_wait_if_its_reports_are_configured(sources, watches, wait_s):
-    assert read_join_timeouts(sources, watches=watches).report_wait_ms("cucm-cdr") == wait_s * 1000
+def test_calls_of_cucm_wait_unless_configured_otherwise(sources, wait_s):
+    assert read_join_timeouts(sources).report_wait_ms("cucm-cdr") == wait_s * 1000

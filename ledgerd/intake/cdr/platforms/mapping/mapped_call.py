@@ -15,7 +15,7 @@ from ledger.cdr import AudioBand, ConferenceTopology, Leg, ReleasedBy, Service
 from ledger.errors import FieldError
 from ledgerd.base.tables.cell_values import normalize_word
 from ledgerd.intake.cdr.platforms.added_fields import POST_DIAL_FIELD, parse_delay_ms, read_lrn
-from ledgerd.intake.cdr.platforms.asterisk_rows_of_call import is_inner_local_channel
+from ledgerd.intake.cdr.platforms.asterisk_rows_of_call import is_forwarded_outside, is_inner_local_channel
 from ledgerd.intake.cdr.platforms.audio_bands import band_of
 from ledgerd.intake.cdr.platforms.base import U32_MAX
 from ledgerd.intake.cdr.platforms.codec_names import rtp_encoding_name
@@ -188,16 +188,17 @@ def _check_parties_present(mapping: CdrMapping, values: RowValues) -> None:
 def is_skipped(mapping: CdrMapping, row: object) -> bool:
     """Return whether a rule under ``[skip]`` excludes this decoded row."""
     values = RowValues(row, mapping, [])
-    return any(_matches(rule, values) for rule in mapping.skip_rules)
+    return any(_matches(rule, row, values) for rule in mapping.skip_rules)
 
 
-def _matches(rule: SkipRule, values: RowValues) -> bool:
+def _matches(rule: SkipRule, row: object, values: RowValues) -> bool:
     def text(source: ColumnSource) -> str:
         return values.read_optional(source, lambda: values.text(source)) or ""
 
     cell = text(rule.source)
     if rule.asterisk_ids:
-        return is_inner_local_channel(cell, *map(text, rule.asterisk_ids))
+        is_inner = is_inner_local_channel(cell, *map(text, rule.asterisk_ids))
+        return is_inner and not (isinstance(row, dict) and is_forwarded_outside(row))
     is_listed = normalize_word(cell) in rule.words or any(fnmatchcase(cell, pattern) for pattern in rule.patterns)
     return is_listed != rule.is_except
 

@@ -16,16 +16,20 @@ from ledger.cdr import CallRecord, MosKind, Observer, QualityMethod, ReleasedBy
 from ledger.codec import decode, decode_each
 from ledger.errors import ConfigError, StoreError
 from ledger.transaction import Transaction
-from ledgerd.intake.agent.building import pending_documents, read_ahead
+from ledgerd.carrier.upkeep.erasures.stored_cdrs import StoredCdrs
+from ledgerd.intake.agent.building import channel_history, pending_documents, read_ahead, report_waits
 from ledgerd.intake.agent.building.call_assembly import CORRECTION_MS, NO_CALL, NO_REST, JoinTimeouts
+from ledgerd.intake.agent.dead_letters.erasure import PartyTarget
 from ledgerd.intake.agent.inputs.sensitive_documents import remove_sensitive_parties
+from ledgerd.intake.cdr.platforms.asterisk.adapter import make_asterisk
 from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.cdr.sensitive_calls import NO_LIST
-from ledgerd.intake.config.options import load_agent_config
+from ledgerd.intake.config.options import AgentConfig, load_agent_config
 from ledgerd.node.programs.ledger_agent import read_join_timeouts
 from tests.ledgerd.intake.agent.agent_kit import NOW_MS, Crash, Faults, Parts, World, opened, spooled
 from tests.ledgerd.intake.agent.building.kit import ANSWER, CALL_ID, CDR, FIXTURES, LAB, LINES, PHONE
+from tests.ledgerd.intake.cdr.channels.kit import OUTSIDE, rows_by_hang_up
 from tests.ledgerd.intake.cdr.documents import split_documents
 
 CDR_CALLER = "+442071838750"
@@ -317,14 +321,111 @@ async def test_late_report_is_a_dead_letter_and_changes_nothing(world, times):
         assert (before.quality, records_of(world)) == (None, [before])
 
 
-async def test_call_is_recorded_without_its_report_when_join_wait_is_zero(world, tmp_path):
-    """join_wait_s is 0 unless it is set: the call is not held back, the report finds it gone."""
-    with opened(world, times=times_of(f"incomplete_call_timeout_s = {KEEP_S}", tmp_path)) as parts:
-        take(parts, (DocumentKind.RTPENGINE, ANSWER), (DocumentKind.KAMAILIO, CDR))
-        await pass_time(parts, 1)
+@pytest.mark.parametrize("configuration", ["", "[sources.kamailio]\njoin_wait_s = 0"])
+@pytest.mark.parametrize("pause_s", [None, 0, 5])
+async def test_report_that_has_arrived_is_used_whatever_the_wait(world, tmp_path, configuration, pause_s):
+    """pause_s: None if the report follows its call in the same batch."""
+    report, call = (DocumentKind.RTPENGINE, ANSWER), (DocumentKind.KAMAILIO, CDR)
+    with opened(world, times=times_of(configuration, tmp_path)) as parts:
+        take(parts, *((call, report) if pause_s is None else (report,)))
+        if pause_s:
+            await pass_time(parts, pause_s)
+        if pause_s is not None:
+            take(parts, call)
+        # By default, the call may wait for further reports, now that its platform is known to have some.
+        await pass_time(parts, 0 if configuration else report_waits.WAIT_MS // 1000)
         (record,) = records_of(world)
-        await pass_time(parts, KEEP_S)
-        assert (record.quality, letters(parts)) == (None, [(NO_CALL, ANSWER)])
+        assert (record.quality is not None, parts.backlog, letters(parts)) == (True, 0, [])
+
+
+async def has_quality_of_late_report(parts: Parts, number: int, report_for: int | None = None) -> bool:
+    """Submit a call, and some seconds later a report; return whether the call's record has a quality."""
+    before = {record.call_commitment for record in records_of(parts.world)}
+    take(parts, (DocumentKind.KAMAILIO, CDR.replace(CALL_ID.encode(), b"call-%d" % number)))
+    await pass_time(parts, 2)
+    take(parts, (DocumentKind.RTPENGINE, ANSWER.replace(CALL_ID.encode(), b"call-%d" % (report_for or number))))
+    await pass_time(parts, report_waits.WAIT_MS // 1000)
+    (record,) = (record for record in records_of(parts.world) if record.call_commitment not in before)
+    return record.quality is not None
+
+
+async def test_calls_wait_while_reports_have_lately_matched_their_platform(world):
+    with opened(world) as parts:
+        # Reports of other calls teach nothing.
+        assert not await has_quality_of_late_report(parts, 1, report_for=99)
+        assert [await has_quality_of_late_report(parts, number) for number in (2, 3)] == [False, True]
+    with opened(world) as parts:
+        assert await has_quality_of_late_report(parts, 4)
+        waits = parts.recorder.report_waits
+        assert waits.times(world.ledger_ms).wait_ms == {"kamailio": report_waits.WAIT_MS}
+        assert waits.times(world.ledger_ms + report_waits.LATELY_MS).wait_ms == {}
+
+
+async def test_explicit_wait_of_zero_wins_over_matching_reports(world, tmp_path):
+    with opened(world, times=times_of("[sources.kamailio]\njoin_wait_s = 0", tmp_path)) as parts:
+        assert [await has_quality_of_late_report(parts, number) for number in (1, 2)] == [False, False]
+
+
+def asterisk_row(sequence: int, supplier: str, start_s: int, *, is_answered: bool) -> tuple[DocumentKind, bytes]:
+    times = {"start": start_s, "answer": start_s + 2 if is_answered else "", "end": start_s + 5}
+    row = {name: time_s and str(time_s + NOW_MS // 1000) for name, time_s in times.items()} | {
+        "src": CDR_CALLER,
+        "dst": "+12025550143",
+        "channel": "PJSIP/customer-00000001",
+        "dstchannel": f"PJSIP/{supplier}-0000000{sequence}",
+        "disposition": "ANSWERED" if is_answered else "CONGESTION",
+        "uniqueid": f"{NOW_MS // 1000}.1",
+        "sequence": sequence,
+    }
+    return DocumentKind.ASTERISK_JSON, json.dumps(row).encode()
+
+
+@pytest.mark.parametrize("pause_s", [None, 0])
+async def test_failover_of_asterisk_is_one_call_without_an_option_and_its_answer_does_not_wait(world, pause_s):
+    with opened(world) as parts:
+        take(parts, asterisk_row(2, "first", 1, is_answered=False))
+        if pause_s is not None:
+            parts.builder.process_batch()
+        take(parts, asterisk_row(3, "second", 6, is_answered=True))
+        while parts.builder.process_batch():
+            pass
+        assert (parts.waiting.count, parts.outbox.records) == (0, 1)
+        await pass_time(parts, 60)
+        assert [record.sip_code for record in records_of(world)] == [200]
+
+
+async def test_row_that_was_recorded_with_another_leg_adds_nothing(world, monkeypatch):
+    """Release 1.9 took a caller who fetched a parked call for an outgoing call."""
+    adapter = make_asterisk({"trunks": ["PJSIP/beta-*"]})
+    rows = [(adapter.kind, row) for rows in rows_by_hang_up("park", "c", NOW_MS // 1000) for row in rows]
+    with opened(world, options={adapter.kind: adapter}) as parts:
+        with monkeypatch.context() as patched:
+            patched.setattr(channel_history.ChannelHistory, "count", lambda *_: channel_history.CountedRows())
+            take(parts, *rows)
+            await pass_time(parts, 60)
+        recorded = records_of(world)
+        take(parts, *rows)
+        await pass_time(parts, 60)
+        assert (len(recorded), records_of(world), letters(parts)) == (3, recorded, [])
+
+
+@pytest.mark.parametrize("is_erased", [False, True])
+async def test_agent_continues_a_transferred_call_and_knows_its_rows_when_they_come_again(world, is_erased):
+    """The transferor's row comes first. An erasure in between leaves the later seconds without the number."""
+    writes = rows_by_hang_up("SIP attended transfer", "c", NOW_MS // 1000)
+    with opened(world) as parts:
+        for rows in writes:
+            take(parts, *((DocumentKind.ASTERISK_CSV, row) for row in rows))
+            await pass_time(parts, 60)
+            if is_erased:
+                StoredCdrs.beside(parts.vault, None, AgentConfig()).shred(PartyTarget(OUTSIDE), world.wall_ms)
+        take(parts, *((DocumentKind.ASTERISK_CSV, row) for rows in writes for row in rows if not is_erased))
+        await pass_time(parts, 60)
+        assert sorted((record.end_ms - record.answer_ms) // 1000 for record in records_of(world)) == [10, 60, 100]
+        assert (len(parts.vault.records_of(OUTSIDE)), letters(parts)) == (1 if is_erased else 2, [])
+        parts.recorder.channels.delete_expired(world.ledger_ms + channel_history.KEEP_MS)
+        with parts.vault.read_connection() as db:
+            assert db.execute("SELECT count(*) FROM channel_row").fetchone() == (0,)
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,7 @@ def maker(adapters: Adapters | None) -> RecordBuilder:
         profile=CarrierProfile(SECRET),
         chain=ChainRules(RULES, replace(GENESIS.parameters, record_window_ms=LATER_MS)),
         member_id=MEMBER,
-        times=JoinTimeouts(),
+        times=JoinTimeouts(wait_ms={"asterisk": 0, "asterisk-json": 0}),
     )
 
 
