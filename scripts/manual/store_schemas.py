@@ -67,7 +67,7 @@ def _vault(directory: Path) -> Sections:
     users: dict[str, Callable[[Vault], object]] = {
         "vault.sqlite: the tables of every vault. See ledgerd/intake/vault/schema.py.": lambda _vault: None,
         "Added by an agent, for its outbox.": Outbox,
-        "Added by an agent, for documents that wait for the rest of their call, and recent rows of Asterisk.": PendingDocuments,
+        "Added by an agent, for waiting documents and recent rows of Asterisk.": PendingDocuments,
         "Added by a carrier's router. See ledgerd/carrier/mediation/routed_calls/table_list.py.": (
             router_tables.create_tables
         ),

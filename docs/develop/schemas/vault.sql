@@ -239,7 +239,27 @@ CREATE TABLE void_transaction (
     setups BLOB NOT NULL
 );
 
--- Added by an agent, for documents that wait for the rest of their call.
+-- Added by an agent, for waiting documents and recent rows of Asterisk.
+
+CREATE TABLE channel_row (
+    id BLOB PRIMARY KEY,
+    channel BLOB NOT NULL,
+    other BLOB,
+    end_ms INTEGER NOT NULL,
+    taken_ms INTEGER NOT NULL,
+    body BLOB NOT NULL
+);
+
+CREATE INDEX channel_row_channel ON channel_row (channel, end_ms);
+
+CREATE INDEX channel_row_other ON channel_row (other, end_ms);
+
+CREATE INDEX channel_row_taken ON channel_row (taken_ms);
+
+CREATE TABLE reported_platform (
+    platform TEXT PRIMARY KEY,
+    matched_ms INTEGER NOT NULL
+);
 
 CREATE TABLE waiting (
     number INTEGER PRIMARY KEY AUTOINCREMENT,

@@ -423,19 +423,18 @@ async def test_a_router_that_cannot_create_its_tables_releases_its_spool(tmp_pat
 
 async def test_router_waits_for_reports_once_one_has_matched_but_not_for_an_emergency_call(tmp_path):
     def report(name):
-        return json.dumps(json.loads((FIXTURES / "rtpengine-10.5.3-query.json").read_bytes()) | {"call-id": name})
+        return f"VQSessionReport: CallTerm\r\nCallID: {name}\r\nLocalMetrics:\r\nQualityEst:MOSLQ=4.3 MOSCQ=4.2\r\n"
 
     async with Installation(tmp_path, sensitive=parse_sensitive({}, "GB", None)) as alpha:
         alpha.assign("alpha", "beta")
         alpha.connect("beta")
         await alpha.post(cdr("first", "alpha", "beta"))
         assert await alpha.settle() == {"beta": ["first"]}
-        await alpha.post(report("first"), platform="rtpengine")
+        await alpha.post(report("first"), platform="vq-report")
         await alpha.settle()
         await alpha.post(cdr("second", "alpha", "beta"), cdr("urgent", "alpha", "beta", to="sip:999@example.com"))
         assert await alpha.settle() == {"beta": ["first", "urgent"]}
-        await alpha.post(report("second"), platform="rtpengine")
+        await alpha.post(report("second"), platform="vq-report")
         await alpha.settle()
         alpha.ahead_ms += 31_000
-        await alpha.settle()
-        assert [b"call-id" in document for document in alpha.spools["beta"][2:]] == [False, True]
+        assert await alpha.settle() == {"beta": ["first", "urgent", "second", "report"]}
