@@ -9,13 +9,15 @@ import contextlib
 import os
 import pwd
 import sqlite3
+import stat
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError
-from ledgerd.intake.agent.discovery.dialog_store import create_dialog_store
+from ledgerd.intake.agent.discovery.dialog_store import add_cleaning, create_dialog_store
 from ledgerd.intake.agent.discovery.source import ProxyFiles
+from ledgerd.intake.agent.inputs.erasure.proxy_dialogs import link_to_dialogs
 
 SPOOL_DIRECTORY_MODE: Final = 0o2770
 SPOOL_MODE: Final = 0o660
@@ -42,6 +44,22 @@ def create_proxy_files(files: ProxyFiles) -> Iterator[Path]:
             create_dialog_store(files.dialogs, files.platform)
             _give_to(files.platform, files.dialogs)
             yield files.dialogs
+        # Whoever may not change the files of a connected proxy can still check it.
+        if os.access(files.dialogs, os.W_OK):
+            add_cleaning(files.dialogs)
+        with contextlib.suppress(PermissionError):
+            _share_dialogs(files.dialogs, files.spool)
+
+
+def _share_dialogs(store: Path, spool: Path) -> None:
+    """Let an erasure find and read the store. The agent is in the proxy's group."""
+    for file in (store, Path(f"{store}-wal"), Path(f"{store}-shm")):
+        with contextlib.suppress(FileNotFoundError):
+            file.chmod(file.stat().st_mode | stat.S_IRGRP)
+    link = link_to_dialogs(spool)
+    if link.resolve() != store.resolve():
+        link.unlink(missing_ok=True)
+        link.symlink_to(store)
 
 
 def _create_directory(path: Path, mode: int, user: str) -> None:

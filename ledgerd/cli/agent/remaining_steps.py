@@ -22,7 +22,9 @@ from ledgerd.intake.agent.discovery.include_checks import INCLUDE_NAME
 from ledgerd.intake.agent.discovery.source import CallSource, Posting
 from ledgerd.setup.carrier_location import DEFAULT_NODE_HOME, PACKAGED_HOME
 
-KAMAILIO_PACKAGES: Final = "kamailio-extra-modules kamailio-utils-modules kamailio-json-modules kamailio-sqlite-modules"
+KAMAILIO_PACKAGES: Final = (
+    "kamailio-extra-modules kamailio-utils-modules kamailio-json-modules kamailio-sqlite-modules sqlite3"
+)
 WRITABLE_BY_UNITS: Final = (Path("/var/spool/kamailio"), Path("/var/spool/opensips"))
 """The ``ReadWritePaths`` of the supplied units."""
 UNITS: Final = Path("/etc/systemd/system")

@@ -18,6 +18,7 @@ from siplab.sip import Callee, Dialog, new_branch
 
 from ledgerd.intake.agent.discovery.source_finder import find_call_source
 from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.intake.cdr.platforms.parsed_calls import counts_only_from_trunk
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,
@@ -38,8 +39,10 @@ STOCK_PATH = Path("/etc/kamailio/kamailio.cfg")
 STOCK = STOCK_PATH.read_text() if os.access(STOCK_PATH, os.R_OK) else ""
 GUIDE = (CONFIG.parents[1] / "connect" / "kamailio.md").read_text()
 SETTINGS, ON_REQUEST, ON_RELAY, OWN_EVENTS, STORED_DIALOGS = re.findall(r"(?ms)^```kamailio\n(.*?)^```", GUIDE)[:5]
+(RELAY_ALL,) = re.findall(r"(?m)^if .*rtpengine_manage.*\n", GUIDE)
 (ON_REFUSAL,) = re.findall(r"`(\$var\(ledger_sip_code\).*?)`", GUIDE)
 (EXTRA_FIELD,) = re.findall(r"`(route\[LEDGER_EXTRA_FIELDS\] .*?)`", GUIDE)
+ASSERTED = ("P-Asserted-Identity", "<sip:+33199001234@lab.test>")
 UNSENT = "unsent.jsonl"
 INCLUDE = 'include_file "ledger.cfg"\n'
 
@@ -142,6 +145,58 @@ async def test_debians_configuration_records_calls(stock: tuple[Proxy, Path]) ->
     delivered = [cdr["call_id"] for cdr in proxy.sink.cdrs[4:]]
     assert unsent()
     assert sorted(unsent() + delivered) == sorted(dialog.call_id for dialog, _ in backlog)
+
+
+async def test_debians_configuration_records_its_own_rejections(stock: tuple[Proxy, Path]) -> None:
+    """Its 404 is sent in a transaction, and its 403 statelessly, so again for a retransmission."""
+    proxy, directory = stock
+    unknown, response = await proxy.near.invite(CALLER, "+442079460999", 9, headers=[ASSERTED])
+    foreign, branch = dialog_to("+442079460998"), new_branch()
+    foreign.target = "sip:+442079460998@127.0.0.1:9"
+    for _ in range(2):
+        proxy.near.send(proxy.near.request("INVITE", foreign, branch))
+    await cdrs_of(proxy, foreign)
+    busy, _ = await proxy.near.invite(CALLER, BUSY, 9)
+    await cdrs_of(proxy, busy)
+
+    calls = [parse_cdr(cdr) for dialog in (unknown, foreign, busy) for cdr in await cdrs_of(proxy, dialog)]
+    assert response.status == 404
+    assert [(call.sip_code, counts_only_from_trunk(call), call.source_address, call.notes) for call in calls] == [
+        (404, True, "127.0.0.1", ()),
+        (403, True, "127.0.0.1", ()),
+        (486, False, "127.0.0.1", ()),
+    ]
+    assert (calls[0].caller, calls[0].callee) == ("sip:+33199001234@lab.test", "sip:+442079460999@lab.test")
+    assert not any(note.startswith("rejections") for note in find_call_source(str(directory), "UTC").notes)
+    check_connect_and_log(directory)
+
+
+async def test_debians_configuration_relays_all_calls_with_the_printed_lines(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    directory = tmp_path_factory.mktemp("k")
+    config = with_stored_dialogs(directory)
+    (directory / "ledger.cfg").write_text(CONFIG.with_name("ledger.cfg").read_text())
+
+    def advice() -> list[str]:
+        return [
+            line.strip() + "\n" for note in find_call_source(str(config), "UTC").notes for line in note.split("\n")[1:]
+        ]
+
+    config.write_text(config.read_text().replace("#!KAMAILIO\n", "".join(["#!KAMAILIO\n", *advice()]), 1))
+    assert advice() == [RELAY_ALL]
+    text = insert_before(config.read_text(), "if (!(isflagset(FLT_NATS) || isbflagset(FLB_NATB))) return;", RELAY_ALL)
+    # The test has its own relay, and its phones are not behind NAT.
+    text = text.replace('"udp:127.0.0.1:2223"', "RTPENGINE_SOCK")
+    config.write_text(text.replace('nat_uac_test("19")', "0 == 1"))
+    assert advice() == []
+    async with proxy_with(directory, config=config) as proxy:
+        await register(proxy.far, ANSWERS)
+        dialog = await begin(proxy)
+        await proxy.talk(dialog)
+        await proxy.near.bye(dialog)
+        (cdr,) = await cdrs_of(proxy, dialog)
+    assert float(cdr["mos_avg"]) > 1
 
 
 def module_figures() -> dict[str, str]:

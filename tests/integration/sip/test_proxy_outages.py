@@ -23,6 +23,8 @@ import pytest
 from ledger.errors import ConfigError
 from ledgerd.cli.agent.proxy_files import create_proxy_files
 from ledgerd.intake.agent.discovery.source_finder import find_call_source
+from ledgerd.intake.agent.inputs.erasure.file_erasure import IN_DIALOGS, FileErasure
+from ledgerd.intake.cdr.mentions import MentionFinder
 from ledgerd.intake.cdr.platforms.questions import LOST_CALL, TIMED_OUT
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from tests.integration.opensips_kit import OpenSips, modules
@@ -30,7 +32,7 @@ from tests.integration.proxy_kit import ANSWERS, CALLER, NEEDS_PROGRAMS, Proxy
 from tests.waiting import until
 
 # isort: split
-from siplab.calls import Exchange
+from siplab.calls import NEVER_ANSWERS, Exchange
 from siplab.programs import Program
 from siplab.sip import Dialog, new_branch, reply, sdp_port
 
@@ -219,6 +221,24 @@ async def lost_bye(site: Site, *, is_polled: bool) -> None:
         assert call.question == TIMED_OUT.name
 
 
+async def restart_while_ringing(site: Site) -> None:
+    """An erasure reports the number while the call rings, and the store no longer has it after the restart."""
+
+    def is_reported() -> bool:
+        erasure = FileErasure(MentionFinder(NEVER_ANSWERS), is_dry_run=False)
+        erasure.visit({"proxy": {"source": site.platform, "follow": str(site.folder / "unsent.jsonl")}})
+        return any(IN_DIALOGS in line for line in erasure.left)
+
+    ringing = asyncio.create_task(site.exchange.caller.invite(CALLER, NEVER_ANSWERS, 9))
+    await until(is_reported)
+    ringing.cancel()
+    await site.program.stop()
+    # The proxy's start has whole seconds.
+    await asyncio.sleep(1)
+    await site.proxy.start()
+    await until(lambda: not is_reported())
+
+
 SCENARIOS: list[Callable[[Site], Awaitable[None]]] = [
     bye_of_a_scanner,
     restart,
@@ -246,6 +266,8 @@ async def test_each_call_is_billed_right_or_reported(platform: str, kind: str, t
         stack.push_async_callback(proxy.close)
         await proxy.open()
         site = Site(platform, tmp_path, proxy)
+        if platform == "kamailio":
+            await restart_while_ringing(site)
         # The supplied kamailio.cfg first polls after 30 seconds.
         await lost_bye(site, is_polled=(platform, kind) == ("kamailio", "existing"))
         for scenario in SCENARIOS:

@@ -16,6 +16,7 @@ from ledger.codec import encode
 from ledger.errors import LedgerError
 from ledgerd.carrier.mediation.routed_calls.held_calls import DAMAGED, Documents, RoutedCall
 from ledgerd.carrier.mediation.routed_calls.manifests import RowFate, RowSource
+from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.preparation import WorkerResult, decode_worker_result
 from ledgerd.carrier.mediation.router.sorted_calls import SortedCalls, WholeCall
 from ledgerd.intake.agent.building.call_assembly import (
@@ -38,9 +39,10 @@ from ledgerd.intake.agent.dead_letters.queue import DeadLetter
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.agent.spool.spool import SpoolBatch
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter
-from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, merge_key
+from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, counts_only_from_trunk, decode_call, merge_key
 from ledgerd.intake.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number
 from ledgerd.intake.cdr.sensitive_calls import parse_stored
+from ledgerd.intake.cdr.trunks.call_sides import CallSides
 
 CALLS_DUE: Final = 1_000
 """The most calls whose parts are joined in one step."""
@@ -90,6 +92,9 @@ class CallSorter:
             source = counted.changed.get(index, sources[index])
             if source is None:
                 fates[index] = "repeated"
+                continue
+            if isinstance(source, SourceCall) and _is_from_stranger(source, step.table):
+                fates[index] = "no_partner"
                 continue
             kept = frame
             if index in counted.changed and isinstance(source, SourceCall):
@@ -214,6 +219,11 @@ class CallSorter:
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             # An adapter's error must not affect the documents that follow.
             return f"internal error: {type(error).__name__} in adapter {adapter.name}"
+
+
+def _is_from_stranger(call: SourceCall, table: RoutingTable) -> bool:
+    """Return whether a rejected call is from no known trunk. Holding it would list each scanner as a new trunk."""
+    return counts_only_from_trunk(call) and not table.references.match(CallSides.of_call(call)).trunks
 
 
 def _whole_call_of(assembled: AssembledCall) -> WholeCall:

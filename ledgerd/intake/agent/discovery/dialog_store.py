@@ -1,75 +1,78 @@
 """Creates the SQLite file in which Kamailio or OpenSIPS stores its calls in progress.
 
-Both proxies derive a column's type from its declaration, and refuse a table whose version they do not expect.
+A proxy refuses a table whose version it does not expect, so the tables come from the installed proxy's own scripts.
+
+Kamailio stores the variables of a ringing call, but its dialog only after the answer. If the call ends before that, or
+the proxy restarts, it never deletes them. Another writer would make Kamailio's own writes fail, so a trigger deletes
+them within those writes. While the store has no dialog, ledger.cfg does it, through the same view.
 
 Source: docs/connect/kamailio.md, "Store dialogs".
 """
 
 from __future__ import annotations
 
+import shutil
 import sqlite3
-from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
+
+from ledger.errors import ConfigError
 
 SQLITE_SCHEME: Final = "sqlite://"
+PREFIXES: Final = (Path("/usr"), Path("/usr/local"))
+"""Where a proxy may be installed, if it is not on the PATH."""
+RINGING_S_MAX: Final = 900
+"""No call rings for so long. Kamailio gives up after 180 seconds by default."""
 
-
-class _Table(NamedTuple):
-    version: int
-    key: str
-    integers: str
-    texts: str
-    others: tuple[str, ...] = ()
-    indexed: str = ""
-
-
-_KAMAILIO_KEY: Final = "id INTEGER PRIMARY KEY"
-_SIDES: Final = (
-    "callid from_uri from_tag to_uri to_tag caller_cseq callee_cseq caller_route_set callee_route_set caller_contact "
-    "callee_contact caller_sock callee_sock"
-)
-_TABLES: Final[Mapping[str, Mapping[str, _Table]]] = {
-    "kamailio": {
-        "dialog": _Table(
-            version=7,
-            key=_KAMAILIO_KEY,
-            integers="hash_entry hash_id state start_time timeout sflags iflags",
-            texts=f"{_SIDES} toroute_name req_uri xdata",
-            indexed="hash_entry, hash_id",
-        ),
-        "dialog_vars": _Table(
-            version=1,
-            key=_KAMAILIO_KEY,
-            integers="hash_entry hash_id",
-            texts="dialog_key dialog_value",
-            indexed="hash_entry, hash_id",
-        ),
-    },
-    "opensips": {
-        "dialog": _Table(
-            version=12,
-            key="dlg_id BIGINT(10) PRIMARY KEY",
-            integers="caller_ping_cseq callee_ping_cseq state start_time timeout module_flags flags",
-            texts=f"{_SIDES} mangled_from_uri mangled_to_uri script_flags rt_on_answer rt_on_timeout rt_on_hangup",
-            others=("vars BLOB(4096)", "profiles TEXT(512)"),
-        ),
-    },
-}
+_SCRIPT_DIRECTORIES: Final = {"kamailio": "share/kamailio/db_sqlite", "opensips": "share/opensips/sqlite"}
+_PACKAGES: Final = {"kamailio": "kamailio-sqlite-modules", "opensips": "opensips-sqlite-module"}
+_SCRIPTS: Final = ("standard-create.sql", "dialog-create.sql")
+_CLEANING: Final = f"""
+BEGIN IMMEDIATE;
+CREATE INDEX ledger_by_setup ON dialog_vars (dialog_value) WHERE dialog_key = 'ledger_setup_time';
+CREATE VIEW ledger_without_dialog AS
+    SELECT hash_entry, hash_id, dialog_value AS setup_time FROM dialog_vars AS setup
+    WHERE dialog_key = 'ledger_setup_time'
+    AND NOT EXISTS (SELECT 1 FROM dialog WHERE hash_entry = setup.hash_entry AND hash_id = setup.hash_id);
+CREATE TRIGGER ledger_delete_variables INSTEAD OF DELETE ON ledger_without_dialog BEGIN
+    DELETE FROM dialog_vars WHERE hash_entry = old.hash_entry AND hash_id = old.hash_id;
+END;
+CREATE TRIGGER ledger_delete_ended AFTER DELETE ON dialog BEGIN
+    DELETE FROM ledger_without_dialog WHERE setup_time < CAST(strftime('%s', 'now') - {RINGING_S_MAX} AS TEXT);
+END;
+COMMIT;
+"""  # noqa: S608 - a constant
 
 
 def create_dialog_store(path: Path, platform: str) -> None:
-    """Create an empty store, which only its owner can read. Raises OSError, sqlite3.Error."""
+    """Create an empty store, which only its owner can read. Raises ConfigError, OSError, sqlite3.Error."""
+    scripts = [(_find_scripts(platform) / name).read_text("utf-8") for name in _SCRIPTS]
     path.touch(mode=0o600)
-    with closing(sqlite3.connect(path)) as db, db:
+    with closing(sqlite3.connect(path)) as db:
+        # Until this commits, the file stays empty, and counts as missing.
+        db.executescript("\n".join(["BEGIN;", *scripts, "COMMIT;"]))
         # With a rollback journal, each of a call's twenty rows would cost several syncs.
         db.execute("PRAGMA journal_mode = WAL")
-        db.execute("CREATE TABLE version (table_name CHAR(32) UNIQUE, table_version INTEGER)")
-        for name, table in _TABLES[platform].items():
-            integers = (f"{column} INTEGER DEFAULT 0" for column in table.integers.split())
-            texts = (f"{column} CHAR(255)" for column in table.texts.split())
-            db.execute(f"CREATE TABLE {name} ({', '.join([table.key, *integers, *texts, *table.others])})")
-            if table.indexed:
-                db.execute(f"CREATE INDEX {name}_by_hash ON {name} ({table.indexed})")
-            db.execute("INSERT INTO version VALUES (?, ?)", (name, table.version))
+    add_cleaning(path)
+
+
+def add_cleaning(path: Path) -> None:
+    """Make a store of Kamailio delete the variables of ended calls, unless it does. Raises sqlite3.Error."""
+    with closing(sqlite3.connect(path)) as db:
+        names = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}
+        if {"dialog", "dialog_vars"} <= names and "ledger_without_dialog" not in names:
+            db.executescript(_CLEANING)
+
+
+def _find_scripts(platform: str) -> Path:
+    program = shutil.which(platform)
+    prefixes = [*([Path(program).resolve().parents[1]] if program else []), *PREFIXES]
+    for directory in (prefix / _SCRIPT_DIRECTORIES[platform] for prefix in prefixes):
+        if all((directory / name).is_file() for name in _SCRIPTS):
+            return directory
+    raise ConfigError(
+        "cannot create the dialog store, because the proxy's SQLite schema is not installed",
+        where=str(PREFIXES[0] / _SCRIPT_DIRECTORIES[platform]),
+        hint=f"Run apt-get install {_PACKAGES[platform]}, and repeat this command",
+    )

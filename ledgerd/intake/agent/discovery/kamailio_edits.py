@@ -18,7 +18,12 @@ from ledgerd.intake.agent.discovery.include_checks import (
     matching_lines,
     uses_own_database,
 )
-from ledgerd.intake.agent.discovery.kamailio_include import notes_on_relay
+from ledgerd.intake.agent.discovery.proxy_advice import (
+    RECORDS_REFUSALS,
+    can_record_refusals,
+    notes_on_refusals,
+    notes_on_relay,
+)
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
 from ledgerd.intake.agent.discovery.source import CallSource, Posting, ScriptEdit, ScriptLine
 
@@ -37,10 +42,11 @@ def plan_include(script: ProxyScript, file: Path) -> CallSource | None:
     edited = replace(
         script, lines=[*script.lines, *(replace(edit.line, text=new) for edit in edits for new in edit.added)]
     )
+    refusals = () if can_record_refusals(script.lines) else notes_on_refusals(script, script.lines, "kamailio")
     return CallSource(
         "Kamailio, which does not record calls yet",
         {"kamailio-unsent": {"source": "kamailio", "follow": unsent}},
-        notes=tuple(notes_on_relay(script)),
+        notes=(*refusals, *notes_on_relay(script, script.lines)),
         proxy_files=find_proxy_files(edited, "kamailio", unsent),
         posting=Posting("kamailio", "LEDGER_", file, edits=edits),
     )
@@ -59,7 +65,8 @@ def _find_edits(script: ProxyScript) -> Iterator[ScriptEdit]:
     dialogs = dialog_lines(script, "kamailio")
     if dialogs and not uses_own_database(script) and "MOD_db_sqlite" not in script.defines:
         yield ScriptEdit(modules[0], (SQLITE_MODULE_LINE,))
-    yield ScriptEdit(find(_ANY_ROUTE)[0], (f'include_file "{INCLUDE_NAME}"', *dialogs), has_settings=True)
+    refusals = [f"#!define {RECORDS_REFUSALS}"] if can_record_refusals(script.lines) else []
+    yield ScriptEdit(find(_ANY_ROUTE)[0], (*refusals, f'include_file "{INCLUDE_NAME}"', *dialogs), has_settings=True)
 
     # The lines of the main route follow its head, and Debian's begins with the sanity checks.
     body = script.lines[script.lines.index(main_routes[0]) + 1 :]

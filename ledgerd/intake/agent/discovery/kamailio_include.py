@@ -19,6 +19,7 @@ from ledgerd.intake.agent.discovery.include_checks import (
     raise_conflicts,
     unstored_dialogs,
 )
+from ledgerd.intake.agent.discovery.proxy_advice import notes_on_refusals, notes_on_relay
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
 from ledgerd.intake.agent.discovery.source import CallSource, Posting, ScriptLine
 
@@ -110,10 +111,7 @@ def _unsuitable_settings(script: ProxyScript, own: Sequence[ScriptLine]) -> Iter
 def _notes(script: ProxyScript) -> Iterator[str]:
     if not script.setting("LEDGER_UNSENT_FILE"):
         yield f"this {INCLUDE_NAME} is outdated, and loses undelivered CDRs if Kamailio restarts. Replace it"
-    yield from notes_on_relay(script)
-
-
-def notes_on_relay(script: ProxyScript) -> Iterator[str]:
-    """Yield a note if calls get no voice quality."""
-    if "MOD_rtpengine" not in script.defines:
-        yield "quality: the rtpengine module is not loaded, so calls have no MOS; see docs/connect/voice-metrics.md"
+    before, after = own_lines(script, "kamailio")
+    own = [*before, *after]
+    yield from notes_on_refusals(script, own, "kamailio")
+    yield from notes_on_relay(script, own)

@@ -19,6 +19,7 @@ from ledgerd.intake.agent.discovery.include_checks import (
     raise_conflicts,
     unstored_dialogs,
 )
+from ledgerd.intake.agent.discovery.proxy_advice import notes_on_refusals
 from ledgerd.intake.agent.discovery.proxy_script import ProxyScript
 from ledgerd.intake.agent.discovery.source import CallSource, ScriptLine
 
@@ -104,6 +105,7 @@ def _route_body(own: Sequence[ScriptLine], name: str) -> list[ScriptLine]:
 def _notes(script: ProxyScript, own: Sequence[ScriptLine]) -> Iterator[str]:
     if not calls_route(own, "LEDGER_QUALITY"):
         yield "quality: route(LEDGER_QUALITY) is never called, so calls have no MOS; see docs/connect/opensips.md"
+    yield from notes_on_refusals(script, own, "opensips")
     parameters = script.module_parameters()
     if parameters.get(("tm", "onreply_avp_mode"), "0") == "0":
         yield "tm: set onreply_avp_mode to 1, or simultaneous responses can be recorded incorrectly"

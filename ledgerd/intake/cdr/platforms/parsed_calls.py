@@ -290,6 +290,11 @@ Source = SourceCall | SourcePart
 """The result of parsing one document."""
 
 
+def counts_only_from_trunk(call: SourceCall) -> bool:
+    """Return whether a proxy has rejected a caller whom it has not authenticated, and who may be a scanner."""
+    return not call.answer_ms and '"only_from_trunk":' in call.raw
+
+
 def merge_key(source: Source) -> tuple[str, ...]:
     """Return the key that all documents about one call share, such as ``("call-id", "a84b4c76e66710")``."""
     if isinstance(source, SourcePart):

@@ -107,7 +107,7 @@ def test_no_cdr_reaches_a_command_line_or_the_log(config):
     lines = re.findall(r"(?m)^.*(?:xlog\(|command\) = )(?:.*\n +\+)*.*", config.replace("ledger_", ""))
     names = set(re.findall(r"\$\(?var\((\w+)\)(?!\{s\.len)", "".join(lines)))
     assert "code" in names
-    assert names <= {"command", "path", "files", "restored", "code", "count", "index", "wait_s"}
+    assert names <= {"command", "path", "files", "restored", "code", "count", "index", "wait_s", "before_s"}
 
 
 @pytest.mark.parametrize("config", [CONFIG, INCLUDE, ACC, REPORTS])

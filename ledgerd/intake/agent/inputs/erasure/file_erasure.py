@@ -10,6 +10,7 @@ import gzip
 import io
 import os
 import re
+import sqlite3
 import stat
 import zipfile
 import zlib
@@ -21,16 +22,27 @@ from pathlib import Path
 from typing import IO, Any, Final, cast
 
 from ledger.storage.durable_files import is_present, is_regular_file, replacing_file, sync_directory
+from ledgerd.intake.agent.inputs.erasure.proxy_dialogs import link_to_dialogs, read_dialog_values
 from ledgerd.intake.agent.inputs.rotations.rotated_files import RotationMoved, list_rotations, open_rotation
 from ledgerd.intake.agent.inputs.watched_files import DONE, FAILED, FolderSettings, parse_file_watch_settings
 from ledgerd.intake.cdr.mentions import MentionFinder
 
 REDACTED: Final = "redacted"
 """The subdirectory of ``done/`` for changed files. In ``done/`` itself, the next start would take them for unread."""
+IN_DIALOGS: Final = "has the data of a current or recent call. Erase again 20 minutes after it has ended"
 _PIECE_BYTES: Final = 1024 * 1024
 _HEAD_BYTES: Final = 64 * 1024
 _GZIP: Final = b"\x1f\x8b"
-_READ_ERRORS: Final = (OSError, EOFError, UnicodeError, zlib.error, zipfile.BadZipFile, RuntimeError, RotationMoved)
+_READ_ERRORS: Final = (
+    OSError,
+    EOFError,
+    UnicodeError,
+    zlib.error,
+    zipfile.BadZipFile,
+    RuntimeError,
+    RotationMoved,
+    sqlite3.Error,
+)
 
 
 @dataclass(slots=True)
@@ -77,6 +89,10 @@ class FileErasure:
         # Kamailio keeps each CDR in this directory until it is delivered or in the file.
         for path in (*self._list(watch, Path(f"{file}.queue"), may_be_missing=True), file):
             self._report(watch, path, f"{advice}, and erase again")
+        if (link := link_to_dialogs(file)).is_symlink():
+            with self._attempt(watch, store := link.resolve()):
+                if any(map(self.finder.find, read_dialog_values(store))):
+                    self._leave(watch, store, IN_DIALOGS)
         with self._attempt(watch, file.parent):
             for rotation in list_rotations(file):
                 with self._attempt(watch, rotation.path), closing(open_rotation(rotation)) as opened:

@@ -438,3 +438,13 @@ async def test_router_waits_for_reports_once_one_has_matched_but_not_for_an_emer
         await alpha.settle()
         alpha.ahead_ms += 31_000
         assert await alpha.settle() == {"beta": ["first", "urgent", "second", "report"]}
+
+
+async def test_rejected_call_counts_only_from_a_known_trunk(tmp_path):
+    rejected = {"sip_code": "404", "only_from_trunk": "1", "dst_ip": "", "talk_s": 0}
+    async with Installation(tmp_path) as alpha:
+        alpha.assign("beta")
+        alpha.connect("beta")
+        await alpha.post(cdr("partner", "beta", "", **rejected), cdr("scanner", "", "", **rejected))
+        assert await alpha.settle() == {"beta": ["partner"]}
+        assert (alpha.counts(), alpha.router.backlog) == ({"delivered": 1}, 0)

@@ -23,6 +23,7 @@ modparam("acc", "db_url", "mysql://a@db/sip") modparam("dialog", "db_mode", 1)
 {INCLUDE}request_route {{
     route(LEDGER_REQUEST);
     record_route();
+    rtpengine_manage();
     route(LEDGER_CALL);
 }}
 """
@@ -77,7 +78,7 @@ def test_own_dialog_events_must_call_all_three_routes(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("old", "new", "note"),
-    [("rtpengine.so", "tm.so", "calls have no MOS")],
+    [("rtpengine.so", "tm.so", "calls have no MOS"), ("rtpengine_manage", "other", "passes no call to rtpengine")],
 )
 def test_limitation_is_noted(tmp_path: Path, old: str, new: str, note: str) -> None:
     (added,) = read(tmp_path, CONNECTED.replace(old, new)).notes
@@ -142,3 +143,17 @@ def test_a_main_file_may_consist_of_includes(tmp_path: Path) -> None:
     assert find_call_source(str(tmp_path / "main.cfg"), "UTC") == replace(
         expected, posting=replace(expected.posting, file=tmp_path / "main.cfg")
     )
+
+
+@pytest.mark.parametrize(
+    ("more", "advice"),
+    [
+        ("", "#!define LEDGER_RECORD_REFUSALS"),
+        ("event_route[sl:local-response] {}", "$var(ledger_sip_code) = 404; route(LEDGER_REFUSED);"),
+    ],
+)
+def test_own_rejections_get_advice_but_challenges_and_redirects_do_not(tmp_path: Path, more: str, advice: str) -> None:
+    replies = "".join(f'sl_send_reply("{code}", "No");\n' for code in (302, 401, 404, 407))
+    (note,) = read(tmp_path, f"{CONNECTED}\nroute[OTHER] {{\n{replies}}}\n{more}\n").notes
+    (line,) = note.splitlines()[1:]
+    assert line.endswith(advice)
