@@ -67,6 +67,9 @@ PLATFORMS: Final = (
 SOURCES: Final = """
 [sources.asterisk]
 timezone = "UTC"
+join_wait_s = 0
+[sources.cucm-cdr]
+join_wait_s = 0
 [sources.mapped.3cx]
 preset = "3cx"
 timezone = "UTC"

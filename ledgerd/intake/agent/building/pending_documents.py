@@ -156,7 +156,7 @@ class PendingDocuments:
     ) -> dict[tuple[bytes, bytes], set[DocumentRole]]:
         """Return the roles of the waiting and the ``new`` documents of calls, each given by its key and its slip."""
         roles_by_name = defaultdict[bytes, set[DocumentRole]](set)
-        for document in new:
+        for document in new if calls else ():
             roles_by_name[self._call_hash(document.call, document.slip)].add(document.role)
         names = {call: self._call_hash(*call) for call in calls}
         query = "SELECT role FROM waiting INDEXED BY waiting_pending_call WHERE call = ? AND body IS NOT NULL"

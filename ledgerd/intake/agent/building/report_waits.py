@@ -27,7 +27,7 @@ WAIT_MS: Final = 30_000
 LATELY_MS: Final = 7 * DAY_MS
 """For so long after a report has matched, which bridges a weekend without calls."""
 SAVE_INTERVAL_MS: Final = HOUR_MS
-RECENT_CALLS_MAX: Final = 5_000
+RECENT_CALLS_MAX: Final = 1_000
 """So many calls that did not wait are kept in memory, in order to recognise their late reports."""
 
 
@@ -108,14 +108,14 @@ class ReportWaits:
 
     def note_recorded(self, frames: Iterable[Frame]) -> None:
         """Note the documents of calls that are recorded without waiting. They are parsed only if a report arrives."""
-        self._unparsed.extend(frames)
+        self._unparsed.extend(frame for frame in frames if not frame.slip)
 
     def note_new(self, new: Sequence[NewDocument], now_ms: int) -> None:
         """Learn from the reports among new documents that came too late for their calls."""
         reports = [document.call for document in new if document.role is DocumentRole.QUALITY and not document.slip]
         while reports and self._unparsed:
             frame = self._unparsed.popleft()
-            if not frame.slip and isinstance(call := self._parse(frame), SourceCall):
+            if isinstance(call := self._parse(frame), SourceCall):
                 self._platform_by_key[key_of(call)] = call.platform
                 if len(self._platform_by_key) > RECENT_CALLS_MAX:
                     self._platform_by_key.popitem(last=False)

@@ -105,10 +105,13 @@ def expect_owed(alpha, euros, supplier="beta"):
     ],
 )
 def test_cdrs_that_are_sent_again_with_another_option_are_billed_once(alpha, platform, write, option):
+    no_wait = "join_wait_s = 0\n" if platform == "cucm-cdr" else ""
+    if no_wait:
+        configure(alpha, platform, no_wait)
     feed(alpha, platform, write(100))
     expect_owed(alpha, 1)
     give_trunks(alpha, "gamma")
-    configure(alpha, platform, option)
+    configure(alpha, platform, no_wait + option)
     feed(alpha, platform, write(100, 200))
     expect_owed(alpha, 2, "gamma")
     expect_owed(alpha, 1)
