@@ -1,6 +1,7 @@
 """A CDR whose sender waits is built by the agent's builder: with links, by the rules in force, and recognised later."""
 
 import json
+import time
 
 import pytest
 from harness.earlier_releases import RELEASES
@@ -17,6 +18,7 @@ from tests.integration.node import recording_kit
 from tests.integration.node.api.api_kit import OWNER, serving
 from tests.integration.node.api.governance.test_decisions_api import Member
 from tests.integration.node.recording_kit import ASYNC, KAMAILIO, RecordingNode, calls_of
+from tests.ledgerd.intake.cdr.channels.kit import rows_by_hang_up
 from tests.unpacking import install_release
 from tests.waiting import wait_until
 
@@ -158,6 +160,27 @@ def test_sensitive_calls_that_release_1_9_recorded_either_way_are_recognised_eit
         assert [node.ask(KAMAILIO, calls, headers=way)[0] for way in ways] == [200, 202]
         node.wait_until_drained()
         assert calls_of(node.final_records()) == {call["call_id"]: 2 for call in calls}
+        assert node.get("/v1/status")["agent"]["dead_letters"] == 0
+
+
+def test_rows_of_asterisk_that_release_1_9_recorded_are_duplicates_when_they_are_read_again(tmp_path):
+    names = ("three-way call", "SIP attended transfer", "blind transfer of the callee", "park", "conference")
+    first_s = int(time.time()) - 10_000
+    writes = (rows_by_hang_up(name, "c", first_s + 1000 * place) for place, name in enumerate(names))
+    rows = [row for groups in writes for group in groups for row in group]
+    with RecordingNode(tmp_path) as node:
+
+        def read_rows():
+            assert node.ask("/v1/ingest/asterisk", b"\n".join(rows), headers={"Content-Type": "text/csv"})[0] == 202
+            node.wait_until_drained()
+            return node.final_records()
+
+        node.start(release=install_release(RELEASES["1.9.0"], tmp_path / "program"))
+        assert len(read_rows()) == len(rows)
+        node.kill()
+
+        node.start()
+        assert len(read_rows()) == len(rows)
         assert node.get("/v1/status")["agent"]["dead_letters"] == 0
 
 
