@@ -107,6 +107,7 @@ CI_TESTS = (
     "tests/integration/carrier/backoffice/payments/test_year_end.py",
     "tests/integration/carrier/billing/statements/test_amounts_asked.py",
     "tests/integration/carrier/billing/statements/test_bills.py",
+    "tests/integration/legs/test_erased_digits.py",
     "tests/integration/upgrades/from_1_8/test_earlier_bills.py",
     "tests/integration/upgrades/from_1_9/test_books.py",
     # Passphrases, tokens and TLS.

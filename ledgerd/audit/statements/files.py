@@ -103,6 +103,8 @@ class Manifest(msgspec.Struct, frozen=True):
     """A receipt that proves the key. Only earlier downloads of format 2 have one."""
     endorsements: list[Endorsement] = []
     """They lead from a key in the genesis to ``public_key``."""
+    titles: dict[str, str] = {}
+    """By short name, what the PDF calls the parties."""
 
 
 class StampedHistory(msgspec.Struct, frozen=True):

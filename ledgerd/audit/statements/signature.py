@@ -15,8 +15,8 @@ from ledgerd.audit.statements import files
 from ledgerd.audit.statements.container import hash_file, read_small_file
 
 
-def read_signed_statement(archive: ZipFile, genesis: Genesis) -> files.ClosedStatement:
-    """Return the statement, after checking the signature and the hash of every file. Raises LedgerError."""
+def read_signed_statement(archive: ZipFile, genesis: Genesis) -> tuple[files.ClosedStatement, dict[str, str]]:
+    """Return the statement and the parties' names, after checking the signature and every hash. Raises LedgerError."""
     signed = read_small_file(archive, files.MANIFEST_FILE)
     signature = read_small_file(archive, files.SIGNATURE_FILE)
     manifest = msgspec.json.decode(signed, type=files.Manifest)
@@ -32,7 +32,7 @@ def read_signed_statement(archive: ZipFile, genesis: Genesis) -> files.ClosedSta
     for name, closed_hash in (files.CALLS_FILE, statement.calls_sha256), (files.RATES_FILE, statement.rates_sha256):
         if manifest.files[name] != closed_hash:
             raise InvalidProof("the file was changed after the period was closed", where=name)
-    return statement
+    return statement, {party: title for party, title in manifest.titles.items() if title.isprintable()}
 
 
 def _is_issuers_key(manifest: files.Manifest, genesis: Genesis, issuer: str) -> bool:

@@ -27,12 +27,14 @@ def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned:
         yield UNSIGNED
     else:
         period = f"{statement.first_day} to {statement.last_day} ({statement.time_zone})"
-        yield f"OK: statement {statement.number} for {statement.recipient}, {period}, signed by {statement.issuer}"
+        issuer, recipient = (_name_of(party, facts) for party in (statement.issuer, statement.recipient))
+        yield f"OK: statement {statement.recipient}-{statement.number:04} for {recipient}, {period}, signed by {issuer}"
         for due in statement.payments:
-            yield f"{due.pays} pays {due.to} {due.amount} {due.currency} for calls, before fees and credit"
+            yield f"The calls total {due.amount} {due.currency} in favour of {due.to}, before fees and credit"
         for charge in facts.not_recomputed:
             yield f"Signed, but not recomputed (adjustments and calls without a rate): {charge}"
         yield f"All {'other ' * bool(facts.not_recomputed)}prices match the rates in rates.csv."
+        yield "The PDF has the amount to pay, with any fees, notes and credit on the account."
     yield f"Calls that match the issuer's own records: {facts.calls:,}. The issuer's chain ID is {facts.chain_id}"
     if unstamped := facts.calls - facts.stamped_calls:
         which = "these records" if unstamped == facts.calls else f"{unstamped:,} of these records"
@@ -48,6 +50,12 @@ def describe_statement(facts: StatementFacts, series: SeriesFacts, *, is_pinned:
     yield from (f"None of these statements covers {days}." for days in series.uncovered_days)
     yield from _describe_times(facts)
     yield LIMITS
+
+
+def _name_of(party: str, facts: StatementFacts) -> str:
+    """Return a party's name as on the PDF, with the short name to which its keys belong."""
+    title = facts.titles.get(party) or party
+    return party if title == party else f"{title} ({party})"
 
 
 def list_unchecked(

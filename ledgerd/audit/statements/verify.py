@@ -60,6 +60,8 @@ class StatementFacts:
     totals: list[str] = field(default_factory=list)
     statement: files.ClosedStatement | None = None
     """None for a statement of release 1.2.0, whose totals are not proven."""
+    titles: dict[str, str] = field(default_factory=dict)
+    """By short name, what the PDF calls the parties. The issuer has signed these names, but has also chosen them."""
     sha256: str = ""
     not_recomputed: list[str] = field(default_factory=list)
     """The totals of adjustments, and of calls that name no rate."""
@@ -104,7 +106,7 @@ def verify_statement(
         genesis = genesis or genesis_from_json(read_small_file(archive, files.GENESIS_FILE), where=files.GENESIS_FILE)
         facts = StatementFacts(chain_id_of(genesis).hex())
         if not _is_unsigned_format(archive):
-            facts.statement = read_signed_statement(archive, genesis)
+            facts.statement, facts.titles = read_signed_statement(archive, genesis)
             facts.member_id = facts.statement.issuer
             facts.sha256 = hash_file(archive, files.STATEMENT_FILE)
         tables = StatementTables()
@@ -236,7 +238,7 @@ def _check_totals(archive: ZipFile, totals: list[list[str]], facts: StatementFac
         charges[party, currency] += Decimal(amount)
     if facts.statement is not None:
         check_payments(facts.statement, charges)
-    facts.totals = _describe_charges(charges)
+        facts.totals = _describe_charges(charges)
 
 
 def _describe_charges(charges: Charges) -> list[str]:

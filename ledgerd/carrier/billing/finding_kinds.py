@@ -550,6 +550,17 @@ KINDS: Final[Mapping[ItemKind, Kind]] = {
         fix=_CORRECT,
         otherwise="with their times",
     ),
+    "shortened": Kind(
+        "Erased numbers",
+        {
+            "": Advice(
+                "{size} to erased numbers, whose remaining digits cannot show whether a longer code of a later deck "
+                "applies",
+                "They are priced by the shorter code. Settle any difference with a credit or debit note",
+            )
+        },
+        otherwise="with these prices",
+    ),
     "unread_messages": Kind("Kafka", {}, traits=Trait.ARRIVES_BY_ITSELF),
     "expired_messages": Kind("Kafka", {}),
     "uncommitted_messages": Kind("Kafka", {}),

@@ -58,6 +58,7 @@ ItemKind = Literal[
     "erased",
     "lost",
     "unshifted",
+    "shortened",
     "unread_messages",
     "expired_messages",
     "uncommitted_messages",

@@ -183,11 +183,11 @@ def send(
 
     Example: ledgerctl statement send beta 2027-01
     """
-    from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps
     from ledgerd.carrier.billing.postings.lines import describe_payments
     from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Approval
     from ledgerd.carrier.billing.statements.account_log import read_notices
-    from ledgerd.carrier.billing.statements.account_views import review_statement
+    from ledgerd.carrier.billing.statements.account_views import read_history, review_statement
     from ledgerd.carrier.billing.statements.statements import send_statement
     from ledgerd.carrier.billing.sums.account_calls import read_left_out
 
@@ -201,6 +201,7 @@ def send(
         notices = read_notices(settlement, tables, partner, days)
         sent = send_statement(settlement, tables, partner, days, approval)
         found = review_statement(settlement, tables, partner, days, ours=True)
+        lines = read_history(settlement, partner, tables).lines_of(sent)
         doubts = [gap for gap in found.gaps if gap.kind in {*DOUBT_KINDS, "unknown"}]
         gaps = [*doubts, *statement_gaps(sent.details), *read_left_out(tables, days)]
     if settlement.form.needs_approval:
@@ -211,7 +212,7 @@ def send(
         next_step = f"Write the statement with:\n  ledgerctl statement export {partner} {period} FILE"
     asked = describe_payments(found.amounts_to_pay) if found.bill else describe_balance(sent.statement, sent.details)
     typer.echo(f"{done} {partner}: {asked}")
-    _print_lines([*statement_lines(sent.statement, sent.details), *found.entry_lines])
+    _print_lines([*lines, *found.entry_lines])
     _print_bills(found)
     for gap in gaps:
         typer.echo(f"{gap.text}.")
@@ -238,8 +239,9 @@ def agree(
 
     Example: ledgerctl statement agree beta 2027-01
     """
-    from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.carrier.billing.formats.balance import describe_balance, statement_gaps
     from ledgerd.carrier.billing.postings.views import Approval
+    from ledgerd.carrier.billing.statements.account_views import review_statement
     from ledgerd.carrier.billing.sums.account_calls import read_left_out
     from ledgerd.carrier.settlement.statements.approval import agree_to_statement
 
@@ -250,9 +252,10 @@ def agree(
     settlement = at.open_shared(partner)
     with open_tables(at.folder, settlement) as tables, _naming_options():
         agreed = agree_to_statement(settlement, tables, partner, days, approval)
+        lines = review_statement(settlement, tables, partner, days).lines
         gaps = [*agreed.remarks, *statement_gaps(agreed.details), *read_left_out(tables, days)]
     typer.echo(f"Agreed with {partner}: {describe_balance(agreed.statement, agreed.details)}")
-    _print_lines(statement_lines(agreed.statement, agreed.details))
+    _print_lines(lines)
     for text in (*(gap.text for gap in gaps), *(f"You {override}" for override in agreed.overrides)):
         typer.echo(f"{text}.")
     _print_notices(agreed.notices)

@@ -5,6 +5,8 @@ Source: docs/settle/disputes.md, "Open a dispute".
 
 from __future__ import annotations
 
+from contextlib import suppress
+from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
@@ -179,7 +181,7 @@ def counter(
 
 
 def withdraw(dispute_id: DisputeId, at: SettlementOptionsWithJson, comment: Comment = "") -> None:
-    """Withdraw one of your claims.
+    """Withdraw one of your claims. Its calls are then billed according to the partner's records.
 
     Example: ledgerctl dispute withdraw dcf5228d
     """
@@ -260,8 +262,38 @@ def _print_dispute(dispute: Dispute, at: SettlementOptionsWithJson) -> None:
     if at.as_json:
         print_json(msgspec.to_builtins(dispute))
         return
-    for line in describe_dispute(dispute):
+    for line in (*describe_dispute(dispute), *describe_billing(dispute, _read_never_billed(dispute, at))):
         print_line(escape_unprintable(line))
+
+
+def _read_never_billed(dispute: Dispute, at: SettlementOptionsWithJson) -> str | None:
+    from ledger.errors import LedgerError
+    from ledgerd.carrier.settlement.disputes.claim_check import read_never_billed
+
+    # A dispute can be answered without the calls, and a step that was taken must not be reported as failed.
+    with suppress(LedgerError), open_tables(at.folder) as tables:
+        return read_never_billed(at.open_shared(), tables, dispute.id)
+    return None
+
+
+def describe_billing(dispute: Dispute, never_billed: str | None) -> Sequence[str]:
+    """Return what a dispute changes on the statements, if that is not simply its amount."""
+    amount = dispute.result or dispute.standing
+    if dispute.replaced_by or not dispute.calls or amount is None:
+        return []
+    lines = []
+    if dispute.stage in {"withdrawn", "dropped"}:
+        whose = "your" if dispute.opened_by == dispute.partner else f"{dispute.partner}'s"
+        lines.append(f"Unless they are claimed again, the calls are billed according to {whose} records.")
+    if never_billed is not None and Decimal(never_billed) > 0:
+        change = Decimal(amount) - Decimal(never_billed)
+        verb = "bills" if change < 0 else "credits"
+        lines.append(
+            f"The agreed statement never billed {never_billed} {dispute.currency} of the difference, so "
+            f"{'if this is accepted, ' if dispute.result is None else ''}a later statement {verb} {dispute.opened_by} "
+            f"{abs(change)} {dispute.currency}."
+        )
+    return lines
 
 
 def describe_dispute(dispute: Dispute) -> Sequence[str]:
@@ -279,6 +311,10 @@ def describe_dispute(dispute: Dispute) -> Sequence[str]:
         found.append("The claim cannot be read because its message is missing or invalid.")
     elif dispute.calls:
         found.append(f"The dispute covers {format_count(dispute.calls, 'call')}.")
+    if dispute.replaces:
+        found.append(f"This lower offer replaces dispute {dispute.replaces[:ID_DIGITS_SHOWN]}.")
+    if dispute.replaced_by:
+        found.append(f"It was replaced by a lower offer: dispute {dispute.replaced_by[:ID_DIGITS_SHOWN]}.")
     for remark in dispute.course:
         amount = "" if remark.amount is None else f" {remark.amount} {dispute.currency}"
         words = f': "{remark.words}"' if remark.words else ""

@@ -14,7 +14,7 @@ import typer
 from ledger.errors import ConfigError, InvalidProof, LedgerError, StoreError
 from ledgerd.audit.unchecked import name_unchecked
 from ledgerd.cli.verify.subcommands import GenesisFile, JsonFile
-from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
+from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE, load_genesis
 from ledgerd.cli.verify.trust_anchor import check_chain_id, expected_chain_id
 from ledgerd.cli.verify.verdict import print_verdict
 
@@ -40,7 +40,7 @@ def statement(
     ] = None,
     timestamp_ca: TimestampCa = None,
     signed_only: Annotated[
-        bool, typer.Option("--signed-only", help="Reject the format of release 1.2.0, whose amount is not proven.")
+        bool, typer.Option("--signed-only", help="Reject the format of release 1.2.0, instead of giving no verdict.")
     ] = False,
 ) -> None:
     """Check the signature, calls, prices and totals of a statement.
@@ -83,8 +83,10 @@ def statement(
     verdict, *details = describe_statement(latest.facts, series, is_pinned=is_pinned)
     unchecked = list_unchecked(latest.facts, series, is_pinned=is_pinned, has_authorities=bool(authorities))
     lines = [verdict + name_unchecked(unchecked), *details]
-    report = {"ok": True, "is_signed": is_signed, **msgspec.to_builtins(latest.facts), **series._asdict()}
-    raise typer.Exit(print_verdict(OK, "\n  ".join(lines), report | {"not_checked": unchecked}, json_file))
+    report = {"ok": is_signed, "is_signed": is_signed, **msgspec.to_builtins(latest.facts), **series._asdict()}
+    # Anyone can write an unsigned statement with any amount.
+    status = OK if is_signed else UNREADABLE
+    raise typer.Exit(print_verdict(status, "\n  ".join(lines), report | {"not_checked": unchecked}, json_file))
 
 
 def statement_page(file: Annotated[str, typer.Argument(help="The HTML file to write.")]) -> None:

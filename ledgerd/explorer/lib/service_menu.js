@@ -50,6 +50,17 @@ let titles = new Map();
 /** Return a partner's display name, as the service last reported it; without one, its short name. @param {string} partner */
 export const displayName = (partner) => titles.get(partner) ?? partner;
 
+/** Return the short name of the only partner that has a name, or a part of it; otherwise the text itself. @param {string} text */
+export function partnerNamed(text) {
+  if (!text || titles.has(text)) return text;
+  const wanted = text.toLowerCase();
+  const matching = (test) => [...titles].filter(([, title]) => test(title.toLowerCase())).map(([partner]) => partner);
+  const exact = matching((title) => title === wanted);
+  // A text that could be a short name may be that of a partner without a display name.
+  const found = exact.length || /^[a-z0-9-]+$/.test(text) ? exact : matching((title) => title.includes(wanted));
+  return found.length === 1 ? found[0] : text;
+}
+
 /** A word that may be a short name, and a full stop after it. It is not a number, a trunk's name, or part of a file name or address. */
 const SHORT_NAME = /(?<![\p{L}\d_./@“'=-]|trunk )([\d-]*[a-z][a-z\d-]*)(?![\p{L}\d_/@-]|\.\w)(\.?)/gu;
 

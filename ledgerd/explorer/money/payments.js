@@ -123,7 +123,7 @@ function periodsPanel(periods, onRecord) {
 const paidCell = ({ paid, credits, currency }) => [
   headlineMoney(sumAmounts([paid, ...credits.map(({ amount }) => `-${amount}`)]), currency),
   credits.map(({ amount, description }) =>
-    h("span", { class: "second" }, `${headlineMoney(amount, currency)} settled by ${description}`),
+    h("span", { class: "second" }, `plus ${headlineMoney(amount, currency)} settled by ${description}`),
   ),
 ];
 

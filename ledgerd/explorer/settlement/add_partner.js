@@ -83,7 +83,16 @@ export function mountAddPartner(page, result = null) {
   setContent(
     page,
     pageHeading("Add partner"),
-    result ?? h("p", null, h("a", { href: "#/add-partners" }, "Add many partners from a spreadsheet")),
+    result ??
+      h(
+        "p",
+        null,
+        "If the partner runs ledgerd too, ",
+        h("a", { href: "#/invite" }, "invite it, or enter its invitation code"),
+        ". ",
+        h("a", { href: "#/add-partners" }, "Add many partners from a spreadsheet"),
+        ".",
+      ),
     form,
     area,
   );

@@ -9,12 +9,14 @@ import {
   errorText,
   headlineAmount,
   headlineMoney,
+  isZero,
   money,
   periodName,
   refreshRegularly,
   requestFile,
   requestSettlement,
   signedMoney,
+  sumAmounts,
 } from "./settlement_api.js";
 import { commentField, readOnlyNote, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
@@ -132,19 +134,29 @@ export const showDispute = settlementPage("Disputes", async (page, { id, session
   }
   const [summary, answers] = [h("div"), h("div")];
   let steps = 0;
+  let neverBilled = null;
+  // The period may have been agreed since the page was opened.
+  const readNeverBilled = async () => {
+    const found = await requestSettlement(`/disputes/${id}/calls`, { signal }).catch(() => null);
+    neverBilled = found?.never_billed ?? neverBilled;
+    return neverBilled;
+  };
   const draw = (dispute) => {
     // A response that was on its way while the user answered is out of date.
     if (dispute.course.length < steps) return;
     steps = dispute.course.length;
-    update(summary, summaryView(dispute, reasons));
+    update(summary, summaryView(dispute, reasons, neverBilled));
     // The user may be typing: the form is replaced only if other answers or amounts apply.
     const turn = [...dispute.turn, dispute.standing, dispute.stage].join();
     if (answers.dataset.turn === turn) return;
     answers.dataset.turn = turn;
-    setContent(answers, answerForm(dispute, session, draw));
+    setContent(answers, answerForm(dispute, session, draw, readNeverBilled));
   };
   const calls = await requestSettlement(`/disputes/${id}/calls`, { signal }).then(
-    (found) => callsPanel(found, first),
+    (found) => {
+      neverBilled = found.never_billed;
+      return callsPanel(found, first);
+    },
     (error) =>
       h(
         "p",
@@ -180,7 +192,41 @@ export const showDispute = settlementPage("Disputes", async (page, { id, session
   return `Dispute with ${displayName(first.partner)}`;
 });
 
-function summaryView(dispute, reasons) {
+/** Return what a result changes on a later statement, if the agreed one has not billed all of the difference. */
+function billingText({ opened_by: opener, partner, currency }, result, neverBilled) {
+  if (!neverBilled || isZero(neverBilled) || neverBilled.startsWith("-")) return "";
+  const change = sumAmounts([result, `-${neverBilled}`]);
+  const claimant = opener === partner ? displayName(partner) : "you";
+  const effect = isZero(change)
+    ? "has nothing to credit"
+    : `${change.startsWith("-") ? "bills" : "credits"} ${claimant} ${money(change.replace("-", ""), currency)}`;
+  return `The agreed statement never billed ${money(neverBilled, currency)} of the difference, so a later statement ${effect}.`;
+}
+
+const recordsText = ({ opened_by: opener, partner, calls }) =>
+  calls
+    ? `Unless they are claimed again, the calls are billed according to ${opener === partner ? "your" : `${displayName(partner)}'s`} records.`
+    : "";
+const sentences = (...texts) => texts.filter(Boolean).join(" ");
+
+/** Return the links between a lower offer and the claim that it replaces, and what an ended dispute bills. */
+function outcomeNotes(dispute, neverBilled) {
+  const other = (id) => link(`settlement/dispute/${id}`, `dispute ${id.slice(0, 8)}`);
+  const hasLapsed = ["withdrawn", "dropped"].includes(dispute.stage);
+  const billing =
+    dispute.result === null || dispute.replaced_by
+      ? ""
+      : sentences(hasLapsed && recordsText(dispute), billingText(dispute, dispute.result, neverBilled));
+  return [
+    dispute.replaces && ["This lower offer replaces ", other(dispute.replaces), "."],
+    dispute.replaced_by && ["This claim was replaced by a lower offer: ", other(dispute.replaced_by), "."],
+    billing,
+  ]
+    .filter(Boolean)
+    .map((content) => h("p", { class: "banner" }, content));
+}
+
+function summaryView(dispute, reasons, neverBilled) {
   const { currency, partner, due_ms: due, course } = dispute;
   const isOurs = dispute.opened_by !== partner;
   const figure = (title, value, note) =>
@@ -195,6 +241,7 @@ function summaryView(dispute, reasons) {
       ),
       h("p", { class: "note" }, note),
     );
+  const isPartlyBilled = Boolean(billingText(dispute, "0", neverBilled));
   const amountOf = (step) => step.amount ?? (step.step === "accept" ? dispute.result : null);
   return [
     h(
@@ -218,9 +265,12 @@ function summaryView(dispute, reasons) {
       figure(
         "Result",
         dispute.result,
-        dispute.result === null ? "still open" : `credited to ${isOurs ? "you" : displayName(partner)}`,
+        dispute.result === null
+          ? "still open"
+          : `${isPartlyBilled ? "awarded" : "credited"} to ${isOurs ? "you" : displayName(partner)}`,
       ),
     ),
+    outcomeNotes(dispute, neverBilled),
     section(
       "History",
       muted(`Dispute ${dispute.id.slice(0, 8)}`),
@@ -304,7 +354,7 @@ function callsPanel({ calls, total, doubtful }, { partner, opened_by: opener, cu
   );
 }
 
-function answerForm(dispute, session, done) {
+function answerForm(dispute, session, done, readNeverBilled) {
   if (ENDED_STAGES.has(dispute.stage)) return null;
   const steps = dispute.turn.filter((step) => ANSWERS[step]);
   const situation = isRefused(dispute)
@@ -322,12 +372,21 @@ function answerForm(dispute, session, done) {
       : step === "counter" && isRefused(dispute)
         ? "Make a lower offer"
         : ANSWERS[step];
-  const questions = {
-    accept: withDisplayNames(
-      `${money(shown, dispute.currency)} will be credited to ${dispute.opened_by === dispute.partner ? dispute.partner : "you"}. This closes the dispute.`,
-    ),
-    counter: isRefused(dispute) && "Your claim will be withdrawn, and replaced by this lower one for the same calls.",
-    withdraw: "Withdrawing your claim closes the dispute.",
+  const claimant = dispute.opened_by === dispute.partner ? displayName(dispute.partner) : "you";
+  const questionFor = async (step) => {
+    if (step === "counter")
+      return isRefused(dispute)
+        ? "Your claim will be withdrawn, and replaced by this lower one for the same calls."
+        : "";
+    if (step !== "accept" && step !== "withdraw") return "";
+    const billing = billingText(dispute, step === "accept" ? shown : "0", await readNeverBilled());
+    return step === "accept"
+      ? sentences(
+          `${money(shown, dispute.currency)} will be ${billing ? "awarded" : "credited"} to ${claimant}.`,
+          billing,
+          "This closes the dispute.",
+        )
+      : sentences("Withdrawing your claim closes the dispute.", recordsText(dispute), billing);
   };
   const take = async (step) => {
     const body = {
@@ -335,7 +394,8 @@ function answerForm(dispute, session, done) {
       words: form.elements.words.value,
       amount: step === "counter" ? form.elements.amount.value : step === "accept" ? shown : "",
     };
-    if (!questions[step] || (await ask(questions[step], label(step))))
+    const question = await questionFor(step);
+    if (!question || (await ask(question, label(step))))
       submitForm(form, `/disputes/${dispute.id}`, body, (answered) => {
         if (answered.id === dispute.id) done(answered);
         else location.hash = `#/settlement/dispute/${answered.id}`;

@@ -19,15 +19,22 @@ function show({ tone, lines }) {
   );
 }
 
-function* describeAmount({ statement, notRecomputed }) {
+function* describeAmount({ statement, titles, notRecomputed }) {
   if (!statement) {
     yield "Amount not proven: only the start and duration of the listed calls were checked";
     yield "This statement has the unsigned format of ledgerd 1.2.0. Anyone could have changed its prices, totals, parties and PDF, or removed calls.";
     return;
   }
   const { number, issuer, recipient, first_day, last_day, time_zone, payments } = statement;
-  yield `Valid: ${payments.map(({ pays, to, amount, currency }) => `${pays} pays ${to} ${amount} ${currency}`).join(", and ") || "nothing is owed"} for calls, before fees and credit`;
-  yield `Statement ${number} for ${recipient}, ${first_day} to ${last_day} (${time_zone}), signed by ${issuer}.`;
+  // The keys belong to the short name. The other name is the issuer's own choice.
+  const nameOf = (party) => {
+    const title = Object.hasOwn(titles, party) ? titles[party] : party;
+    return title && title !== party && !/\p{C}/u.test(title) ? `${title} (${party})` : party;
+  };
+  yield `Valid: statement ${recipient}-${String(number).padStart(4, "0")}, signed by ${nameOf(issuer)}`;
+  yield `It is for ${nameOf(recipient)}, and covers ${first_day} to ${last_day} (${time_zone}).`;
+  for (const { to, amount, currency } of payments)
+    yield `The calls total ${amount} ${currency} in favour of ${to}, before fees and credit.`;
   for (const charge of notRecomputed)
     yield `Signed, but not recomputed (adjustments and calls without a rate): ${charge}`;
   yield `All ${notRecomputed.length ? "other " : ""}prices match the rates in rates.csv.`;

@@ -40,7 +40,9 @@ export async function verifyStatement(file, trustedGenesis) {
   const isUnsigned =
     names.every((name) => UNSIGNED_FILES.includes(name)) &&
     !/^.*rate_ids/.test(textOf(requireFile(archive, "calls.csv")));
-  const statement = isUnsigned ? null : await readSignedStatement(archive, genesis, chainId);
+  const { statement, titles } = isUnsigned
+    ? { statement: null, titles: {} }
+    : await readSignedStatement(archive, genesis, chainId);
   const hasTree = statement?.format === 3;
   const { proven, recordedMs } = await (hasTree
     ? proveByTree(archive, statement)
@@ -53,6 +55,7 @@ export async function verifyStatement(file, trustedGenesis) {
   return {
     chainId,
     statement,
+    titles,
     digest,
     recordedMs,
     ...calls,
@@ -82,7 +85,7 @@ async function readSignedStatement(archive, genesis, chainId) {
     if (manifest.files[name] !== closedHash)
       throw new ProofError("the file was changed after the period was closed", { where: name });
   }
-  return statement;
+  return { statement, titles: manifest.titles ?? {} };
 }
 
 async function checkFiles(archive, hashes) {

@@ -143,7 +143,7 @@ function groupTable({ groups, total, mos_side: side }, query) {
     column("NER", "ner"),
     column("ACD", "acd"),
     column("PDD", "post_dial"),
-    column("MOS", "bad"),
+    column("MOS", "mos", "mos"),
     column("Revenue", "revenue"),
     column("Cost", "cost"),
     column("Cost/min", "cost_per_minute", "cost_per_minute"),

@@ -5,6 +5,7 @@ import { choiceLinks, errorBanner, field, pageHeading } from "../lib/components.
 import { dateInput } from "../lib/controls.js";
 import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
+import { displayName, partnerNamed } from "../lib/service_menu.js";
 import { textInput } from "../settlement/forms.js";
 import { callsView } from "./calls.js";
 import { figuresView } from "./figures.js";
@@ -17,6 +18,10 @@ const VIEWS = new Map([
   ["losses", { title: "Losses", load: lossesView }],
   ["calls", { title: "Calls", load: callsView }],
 ]);
+
+const isPartner = (filter) => filter === "customer" || filter === "supplier";
+const shownValue = (filter, value) => (isPartner(filter) ? displayName(value) : value);
+const requestedValue = (filter, text) => (isPartner(filter) ? partnerNamed(text) : text);
 
 function periods() {
   const now = new Date();
@@ -79,7 +84,7 @@ function activeFilters(query) {
       h(
         "a",
         { class: "tag", href: changed(query, { [name]: "" }), title: "Remove this filter" },
-        `${title}: ${query[name] === NONE ? "none" : query[name]} ×`,
+        `${title}: ${query[name] === NONE ? "none" : shownValue(name, query[name])} ×`,
       ),
     );
   return links.length ? h("nav", { class: "active-filters", "aria-label": "Active filters" }, links) : null;
@@ -98,21 +103,27 @@ function filterForm(query, signal) {
         h(
           "datalist",
           { id: `traffic-${name}` },
-          values.map((value) => h("option", { value })),
+          values.map((value) => h("option", { value: shownValue(name, value) })),
         ),
       ),
     );
   };
   const onsubmit = (event) => {
     event.preventDefault();
+    const typed = [...new FormData(form)].map(([name, value]) => [name, String(value).trim()]);
+    // Two partners may have the same display name, so a field that was not edited keeps its value.
+    const edited = typed.filter(([name, text]) => text !== shownValue(name, query[name]));
     location.hash = changed(
       query,
-      Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim()])),
+      Object.fromEntries(edited.map(([name, text]) => [name, requestedValue(name, text)])),
     );
   };
   const day = (title, name) => field(title, dateInput(name, { value: query[name], required: true }));
   const [destination, customer, supplier, ...others] = Object.entries(FILTERS).map(([name, title]) =>
-    field(title, textInput(name, { value: query[name] ?? "", list: `traffic-${name}`, placeholder: "All" })),
+    field(
+      title,
+      textInput(name, { value: shownValue(name, query[name] ?? ""), list: `traffic-${name}`, placeholder: "All" }),
+    ),
   );
   const form = h(
     "form",

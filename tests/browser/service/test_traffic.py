@@ -1,5 +1,6 @@
 """An analyst answers the four questions of the Traffic page, and gets its figures as files and from the command."""
 
+import asyncio
 import base64
 import csv
 import io
@@ -183,3 +184,27 @@ async def test_three_clicks_lead_to_the_worst_call_and_its_cause(alpha, page, fa
     await page.get_by_role("link", name=str(TODAY.year - 1), exact=True).click()
     await analyst.sees(f"which have no reading: {TODAY.year - 1}-01, ")
     await expect(page.get_by_role("region", name="Energy by month").locator("tbody tr")).to_have_count(12)
+
+
+async def test_filters_take_the_names_that_the_page_shows(alpha, page, faults):
+    await asyncio.to_thread(alpha.request, "POST", "/v1/partners/dear/settings", {"title": "Dear Telecom Ltd"})
+    analyst = Analyst(page)
+    await page.goto(f"{alpha.carrier.api_url}/#/traffic?by=supplier")
+    await page.get_by_label("Token").fill(alpha.carrier.read_admin_token())
+    await analyst.press("Sign in")
+    await analyst.sees("Dear Telecom Ltd")
+    faults[:] = [fault for fault in faults if "401" not in fault]
+    await page.locator("input[name=supplier]").fill("dear telecom")
+    await page.locator("input[name=destination]").fill("mobile")
+    await analyst.press("Apply")
+    await expect(page.get_by_role("navigation", name="Active filters")).to_contain_text("Supplier: Dear Telecom Ltd")
+    await expect(analyst.region("By supplier").locator("tbody tr")).to_contain_text(["Dear Telecom Ltd"])
+    await expect(analyst.region("By supplier")).not_to_contain_text("cheap")
+    await page.goto(f"{alpha.carrier.api_url}/#/add-partner")
+    await page.get_by_role("link", name="invite it").click()
+    await page.get_by_label("Invitation code").fill("ledgerd1abc")
+    await analyst.press("Join")
+    await expect(page.get_by_role("alert")).to_contain_text(
+        re.compile("^(the )?(invalid )?invitation code", re.IGNORECASE)
+    )
+    faults[:] = [fault for fault in faults if "400" not in fault]

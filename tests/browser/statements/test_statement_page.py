@@ -61,7 +61,9 @@ async def test_downloaded_page_verifies_the_downloaded_statement(page, faults, i
     assert kit.MOBILE in (tmp_path / "cdrs.csv").read_text()
     await page.goto((tmp_path / "page.html").as_uri())
     await page.locator("#statement").set_input_files(tmp_path / "statement.zip")
-    await expect(page.get_by_role("status")).to_contain_text("Valid: beta pays alpha 0.88 EUR")
+    await expect(page.get_by_role("status")).to_contain_text("Valid: statement beta-0002, signed by alpha")
+    await expect(page.get_by_role("status")).to_contain_text("The calls total 0.88 EUR in favour of alpha")
+    await expect(page.get_by_role("status")).not_to_contain_text("pays")
     await expect(page.get_by_role("status")).to_contain_text("identity is not verified")
     await expect(page.get_by_role("status")).to_contain_text("No verified time stamp shows that the issuer")
 
@@ -73,7 +75,7 @@ async def test_page_rejects_every_forgery(page, issued, tmp_path):
     for data in forgeries.RELEASED.read_bytes(), forgeries.downgraded(forgeries.FORMAT_2.read_bytes()):
         verdict = await drop(page, data)
         assert (verdict.startswith("Amount not proven"), "EUR" in verdict) == (True, False)
-    assert (await drop(page, forgeries.FORMAT_2.read_bytes())).startswith("Valid: beta pays alpha 0.88 EUR")
+    assert (await drop(page, forgeries.FORMAT_2.read_bytes())).startswith("Valid: statement beta-0002")
     assert (await drop(page, b"%PDF")).startswith("Not checked")
 
 
@@ -96,7 +98,7 @@ async def test_page_follows_corrections_and_a_rotated_key(page, issued, tmp_path
     first, second, third = issued.statements
     await open_offline(page, tmp_path)
     verdict = await drop(page, third, [second, first])
-    for text in "Valid: beta pays alpha 0.57 EUR", "charges -0.6000 EUR", "should credit: 1", f"covers {kit.DAYS[2]}":
+    for text in "0.57 EUR in favour of alpha", "charges -0.6000 EUR", "should credit: 1", f"covers {kit.DAYS[2]}":
         assert text in verdict
     await asyncio.to_thread(kit.rotate_key, issued.alpha)
     rotated = kit.download(issued.alpha, 1)

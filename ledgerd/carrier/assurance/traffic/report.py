@@ -35,6 +35,7 @@ SORT_KEYS: Final = {
     "ner": "delivered / attempts",
     "acd": "seconds / nullif(answered, 0)",
     "post_dial": "post_dial_ms / nullif(timed, 0)",
+    "mos": "mos_milli / nullif(measured, 0)",
     "bad": "bad / nullif(measured, 0)",
     "minutes": "seconds",
     "revenue": "revenue",

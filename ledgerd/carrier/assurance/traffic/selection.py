@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
@@ -32,15 +33,18 @@ class Selection(NamedTuple):
 
     days: Days
     filters: Mapping[str, str]
+    destinations: Sequence[str] = ()
+    """The names that the filter by destination stands for, once ``as_spelt_in`` has found any."""
 
     @property
     def condition(self) -> str:
         """The filters in SQL, with ``values`` as parameters."""
-        tests = (
-            "starts_with(prefix, $prefix)" if name == "prefix" else f"{name} = ${name}"
-            for name in FILTERS
-            if name in self.filters
-        )
+        special = {"prefix": "starts_with(prefix, $prefix)"}
+        if len(self.destinations) > 1:
+            special["destination"] = (
+                f"destination IN ($destination, {', '.join(map(quote_sql, self.destinations[1:]))})"
+            )
+        tests = (special.get(name, f"{name} = ${name}") for name in FILTERS if name in self.filters)
         return " AND ".join(("day BETWEEN {:d} AND {:d}".format(*self.days), *tests))
 
     @property
@@ -54,10 +58,12 @@ class Selection(NamedTuple):
         return len(self.filters.get("prefix", "")) > PREFIX_DIGITS
 
     def as_spelt_in(self, table: TrafficTable) -> Selection:
-        """Return the selection with the table's spelling of its destination."""
-        if (name := self.filters.get("destination", NONE)) == NONE:
+        """Return the selection with the table's spelling of its destination, or with all that contain its text."""
+        name = self.filters.get("destination", NONE)
+        # A destination without a name is shown as its code.
+        if name == NONE or name.startswith("+") or not (names := table.legs.spellings.find(name)):
             return self
-        return self._replace(filters={**self.filters, "destination": table.legs.spellings.variants(name)[0]})
+        return self._replace(filters={**self.filters, "destination": names[0]}, destinations=names)
 
     def counts_failovers(self, columns: Collection[str]) -> bool:
         """Return whether a view by some columns is about suppliers, whose failed attempts then count."""
@@ -111,7 +117,8 @@ class Selection(NamedTuple):
         customer, supplier = (_side_seed(side, values) for side in _DIRECTIONS)
         # A destination without a name is shown as its code.
         if (destination := values.get("destination")) and not destination.startswith("+"):
-            named = f"{NAME} IN ({', '.join(map(quote_sql, table.legs.spellings.variants(destination)))})"
+            variants = chain.from_iterable(map(table.legs.spellings.variants, self.destinations or [destination]))
+            named = f"{NAME} IN ({', '.join(map(quote_sql, variants))})"
             # If the customer's deck has no name, the supplier's is shown.
             return f"{customer} AND coalesce({named}, true)" if customer else named
         return customer or supplier

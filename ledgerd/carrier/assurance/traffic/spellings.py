@@ -45,3 +45,11 @@ class Spellings:
         """Return the known spellings of a name, beginning with the one that is shown."""
         with self._lock:
             return list(self._by_key.get(_key_of(name), [name]))
+
+    def find(self, text: str) -> list[str]:
+        """Return how the name that a text spells is shown; if there is none, the names that contain the text."""
+        key = _key_of(text)
+        with self._lock:
+            if key in self._by_key:
+                return self._by_key[key][:1]
+            return [variants[0] for other, variants in self._by_key.items() if "".join(key) in "".join(other)]

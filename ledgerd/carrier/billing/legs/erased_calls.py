@@ -88,11 +88,16 @@ def read_recorded_times(tables: DatabaseReader, places: Collection[str]) -> set[
 
 def read_kept_numbers(journal: OwnJournal | None) -> dict[str, KeptNumber]:
     """Return what all erasures have kept in an account, by record. The calls in a damaged file stay without a price."""
-    kept: dict[str, KeptNumber] = {}
+    return {place: number for kept in read_kept_files(journal).values() for place, number in kept.items()}
+
+
+def read_kept_files(journal: OwnJournal | None) -> dict[str, dict[str, KeptNumber]]:
+    """Return the same for each erasure, by the name of its file."""
+    kept: dict[str, dict[str, KeptNumber]] = {}
     for file in sorted(journal.path.glob(FILE_PREFIX + "?" * 16)) if journal is not None else ():
         assert journal is not None
         try:
-            kept |= msgspec.msgpack.decode(journal.read_file(file.name), type=dict[str, KeptNumber])
+            kept[file.name] = msgspec.msgpack.decode(journal.read_file(file.name), type=dict[str, KeptNumber])
         except StoreError as error:
             get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
     return kept

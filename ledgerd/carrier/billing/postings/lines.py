@@ -9,10 +9,15 @@ Source: docs/settle/balances.md, "How calls are billed".
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from decimal import Decimal
 from typing import Final
 
+from msgspec.structs import replace
+
+from ledgerd.carrier.billing.postings.books import Ruling
 from ledgerd.carrier.billing.postings.entries import SIDES, Cause, Entry, Side
+from ledgerd.carrier.billing.postings.rulings import find_successor
 from ledgerd.carrier.billing.postings.views import Gap, GapKind, Line, Payment
 from ledgerd.rating.currencies import PlacesOf, two_places
 from ledgerd.rating.money import format_total, round_to_total, round_total
@@ -107,6 +112,36 @@ def _make_line(entry: Entry, members: Sequence[str], amount: str) -> Line:
         seconds=entry.seconds,
         amount=amount,
     )
+
+
+def under_current_disputes(
+    lines: Sequence[Line],
+    members: Sequence[str],
+    read_rulings: Callable[[], Sequence[Ruling]],
+    height: int | None = None,
+) -> list[Line]:
+    """Return lines in which the refund of a lapsed claim has the later dispute that causes it. height: of a statement.
+
+    The signed entry keeps the lapsed claim's ID, because both carriers must derive the same with any release.
+    """
+    rulings = read_rulings() if any(line.causes == ["dispute"] for line in lines) else ()
+    openers = {ruling.dispute_id.hex(): members[ruling.opener] for ruling in rulings}
+
+    def attribute(line: Line) -> Line:
+        is_refund = line.reference in openers and (line.charged_by == openers[line.reference]) == (
+            Decimal(line.amount) > 0
+        )
+        successor = find_successor(rulings, bytes.fromhex(line.reference), height) if is_refund else None
+        if successor is None:
+            return line
+        reference = successor.dispute_id.hex()
+        text = (
+            f"Dispute {reference[:ID_DIGITS_SHOWN]} for {line.period}, "
+            f"refunding what was billed after dispute {line.reference[:ID_DIGITS_SHOWN]}"
+        )
+        return replace(line, reference=reference, text=text)
+
+    return list(map(attribute, lines))
 
 
 def make_gap(kind: GapKind, calls: int, seconds: int) -> Gap:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from ledger.texts import Setting
 from ledgerd.carrier.billing.postings.books import Books
@@ -18,6 +18,8 @@ from ledgerd.carrier.billing.postings.posting import Difference, Draft, deviatio
 from ledgerd.carrier.billing.postings.views import Approval, KnownDifference, Obstacle, ToleratedDifference
 from ledgerd.rating.money import format_amount, format_total, parse_amount, round_total
 from ledgerd.rating.periods import Days, format_period, overlaps
+
+ASK_FOR_NEW_STATEMENT: Final = "Ask the partner for a new statement, or send yours"
 
 
 class Threshold(NamedTuple):
@@ -135,7 +137,7 @@ def find_disagreements(
                 f"the statement is out of date: calls, rates or disputes worth {money} have changed since it "
                 "was created"
             )
-            yield Obstacle("stale", text, "Ask the partner for a new statement, or send yours")
+            yield Obstacle("stale", text, ASK_FOR_NEW_STATEMENT)
         elif unpriced := _count_lost_prices(draft.entries, stated, currency):
             text = (
                 f"{money} of the statement cannot be checked, because you have no price for {count_calls(unpriced)} "

@@ -41,6 +41,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 from itertools import chain
 from typing import NamedTuple
 
@@ -126,6 +127,28 @@ def deviation(expected: Sequence[Entry], stated: Sequence[Entry]) -> dict[str, i
     for (currency, _, _), amount in apart.items():
         totals[currency] += abs(amount)
     return _only_positive(totals)
+
+
+def sum_never_billed(books: Books, dispute_id: bytes) -> int | None:
+    """Return the part of a claim's whole that the agreed statements never billed; None until its calls are closed.
+
+    It is what the opener would be billed in addition if the dispute ended with nothing. So a result of 1.65 with 1.10
+    never billed is a credit of 0.55.
+    """
+    ruling = next((ruling for ruling in books.rulings if ruling.dispute_id == dispute_id), None)
+    if ruling is None or ruling.day not in books.closed_by:
+        return None
+    # A later dispute about the same calls must not take them.
+    earlier = [other for other in books.rulings if other.height < ruling.height]
+    with_nothing = replace(books, rulings=[*earlier, ruling._replace(outcome="settled", result=0)])
+    # As a settled dispute without calls, it still takes back whatever has been billed for it, as in the other sum.
+    without = replace(books, rulings=[*earlier, ruling._replace(outcome="settled", result=0, calls=(), whole=0)])
+
+    def owed_to_opener(assumed: Books) -> int:
+        entries = draft_statement(assumed, None, Basis(books.own)).entries
+        return sum(_net(entry) for entry in entries if entry.currency == ruling.currency) * (-1 if ruling.opener else 1)
+
+    return owed_to_opener(without) - owed_to_opener(with_nothing)
 
 
 def sum_tolerated(groups: Sequence[CallGroup]) -> dict[str, Tolerated]:

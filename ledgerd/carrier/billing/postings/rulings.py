@@ -9,7 +9,7 @@ Source: docs/settle/disputes.md, "What a dispute decides".
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ledgerd.carrier.billing.postings.books import Basis, Books, CallGroup, ClaimedCall, Ruling
@@ -57,6 +57,17 @@ def decide_calls(books: Books) -> Iterator[DecidedCall]:
                 yield DecidedCall(ruling, claimed, group, cost, share)
             elif ruling.outcome == "lapsed" and group is not None and _is_as_claimed(group, claimed):
                 yield DecidedCall(ruling, claimed, group, group.counted(Basis(other_side(ruling.opener))).amount)
+
+
+def find_successor(rulings: Sequence[Ruling], dispute_id: bytes, height: int | None = None) -> Ruling | None:
+    """Return the dispute that decides the calls of a lapsed one instead. height: only those opened by this block."""
+    lapsed = next((each for each in rulings if (each.dispute_id, each.outcome) == (dispute_id, "lapsed")), None)
+    if lapsed is None:
+        return None
+    records = {record for call in lapsed.calls for record in call.records} - {None}
+    later = (each for each in rulings if lapsed.height < each.height <= (height or each.height))
+    successors = [each for each in later if any(not records.isdisjoint(call.records) for call in each.calls)]
+    return successors[-1] if successors else None
 
 
 def lump_sum(ruling: Ruling, sender: Side, posted: int) -> int:

@@ -27,7 +27,13 @@ from ledgerd.carrier.billing.formats.balance import (
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.postings.books import Basis, Books, CallGroup
 from ledgerd.carrier.billing.postings.entries import SIDES, Cause, Entry, Side, make_entry, member_index, other_side
-from ledgerd.carrier.billing.postings.lines import UNREAD_GAP, make_gap, make_lines, make_payments
+from ledgerd.carrier.billing.postings.lines import (
+    UNREAD_GAP,
+    make_gap,
+    make_lines,
+    make_payments,
+    under_current_disputes,
+)
 from ledgerd.carrier.billing.postings.obstacles import known_differences, tolerated_differences
 from ledgerd.carrier.billing.postings.posting import Draft, draft_statement
 from ledgerd.carrier.billing.postings.views import (
@@ -49,6 +55,7 @@ from ledgerd.carrier.billing.statements.statement_history import SentStatement, 
 from ledgerd.carrier.billing.statements.statements import draft_digest
 from ledgerd.carrier.billing.sums.account_calls import iter_calls, read_events, read_left_out
 from ledgerd.carrier.billing.sums.call_sums import make_gaps
+from ledgerd.rating.currencies import PlacesOf
 from ledgerd.rating.money import format_price, to_call_units
 from ledgerd.rating.periods import DAYS_MAX, Days, format_day, format_period, is_within, overlaps, parse_period_days
 
@@ -125,7 +132,12 @@ def list_adjustments(account: AccountState) -> list[Line]:
     calls = []
     if days is not None and days in unbilled:
         calls = _draft_unbilled(account.books, unbilled[days], days, Basis(account.own), pending)
-    return make_lines([*calls, *account.adjustments], account.members, account.places_of)[len(calls) :]
+    return _draft_lines(account, [*calls, *account.adjustments], account.places_of)[len(calls) :]
+
+
+def _draft_lines(account: AccountState, entries: Sequence[Entry], places_of: PlacesOf) -> list[Line]:
+    lines = make_lines(entries, account.members, places_of)
+    return under_current_disputes(lines, account.members, account.history.read_rulings)
 
 
 def _find_pending(account: AccountState) -> list[Days]:
@@ -201,7 +213,7 @@ def review_period(account: AccountState, days: Days, *, ours: bool = False, in_o
         our_payments = []
     review = msgspec.structs.replace(
         review,
-        our_lines=make_lines(compared, account.members, places_of),
+        our_lines=_draft_lines(account, compared, places_of),
         our_payments=our_payments,
         differences=known_differences(draft, account.threshold_on(days[1])),
         tolerated=list(tolerated_differences(draft)),
@@ -299,7 +311,7 @@ def _review_draft(account: AccountState, days: Days, draft: Draft) -> StatementR
     members = account.members
     return msgspec.structs.replace(
         _new_review(account.partner, days, zone, members[account.own], draft_digest(draft)),
-        lines=make_lines(draft.entries, members, account.places_of),
+        lines=_draft_lines(account, draft.entries, account.places_of),
         is_own_records=account.history.is_own_records,
         payments=make_payments(draft.entries, members, account.places_of),
     )
@@ -312,7 +324,7 @@ def _review_sent(history: StatementHistory, partner: str, sent: SentStatement, s
         _new_review(partner, sent.days, zone, period.members[period.made_by], sent.digest.hex()),
         state=state,
         is_own_records=history.is_own_records,
-        lines=statement_lines(sent.statement, sent.details),
+        lines=history.lines_of(sent),
         payments=statement_payments(sent.statement, sent.details),
         gaps=statement_gaps(sent.details),
         signatures=history.signatures(sent, is_agreed=state == "agreed"),

@@ -11,7 +11,6 @@ from decimal import Decimal
 
 import msgspec
 
-from ledgerd.carrier.billing.formats.balance import statement_lines
 from ledgerd.carrier.billing.postings.books import Books
 from ledgerd.carrier.billing.postings.views import Line
 from ledgerd.carrier.billing.statements.closed_charges import DestinationCharge
@@ -64,7 +63,7 @@ def list_closed_periods(
     closed = dict[Days, list[ClosedBalance]]()
     adjustments = defaultdict[int, list[PeriodAdjustment]](list)
     for sent in filter(None, (history.find(each.digest) for each in in_force)):
-        lines = statement_lines(sent.statement, sent.details)
+        lines = history.lines_of(sent)
         for line in filter(_is_adjustment, lines):
             adjustments[_first_day(line)].append(_make_adjustment(line, partner, format_period(sent.days)))
         if any(overlaps(sent.days, span) for span in spans):

@@ -35,3 +35,8 @@ def read_title(journal: OwnJournal, digest: str) -> str:
             break
         listing = step.listing or listing
     return listing.title
+
+
+def name_in(details: str) -> str:
+    """Return a company's name, with which its details begin."""
+    return details.partition("\n")[0]

@@ -40,6 +40,7 @@ from ledgerd.carrier.billing.statements.chain_comparison import compare_with_cha
 from ledgerd.carrier.billing.statements.closed_files import store_closed_files
 from ledgerd.carrier.billing.statements.final_records import FinalRecords
 from ledgerd.carrier.billing.statements.letterhead import read_addresses
+from ledgerd.carrier.billing.statements.shortened_calls import find_shortened
 from ledgerd.carrier.billing.statements.statement_bills import (
     has_books,
     open_biller,
@@ -100,7 +101,8 @@ class OwnAccountState(AccountState):
 
     def _find_doubtful_calls(self, days: Days) -> Iterator[OpenItem]:
         span_ms = self.calendar.start_ms(days[0]), self.calendar.start_ms(days[1] + 1)
-        return find_unshifted(self._journal, self.tables, self.partner, span_ms)
+        yield from find_unshifted(self._journal, self.tables, self.partner, span_ms)
+        yield from find_shortened(self, self._journal, self._schedule, days)
 
     def _has_fees(self, days: Days) -> bool:
         entries = list_stated_entries(read_account_books(self._journal), self.partner, days, self._open_periods)

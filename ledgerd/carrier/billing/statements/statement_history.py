@@ -13,14 +13,15 @@ from ledger.state_entries import PeriodStatementDigests
 from ledgerd.carrier.billing.books import records
 from ledgerd.carrier.billing.books.bills import list_separate_ids
 from ledgerd.carrier.billing.formats.account_parts import StatementDetails
-from ledgerd.carrier.billing.formats.balance import statement_entries
+from ledgerd.carrier.billing.formats.balance import statement_entries, statement_lines
 from ledgerd.carrier.billing.formats.comments import comment_text
 from ledgerd.carrier.billing.formats.statement import Statement
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.journal.own_steps import Closing
-from ledgerd.carrier.billing.postings.books import Basis, BilledStatement
+from ledgerd.carrier.billing.postings.books import Basis, BilledStatement, Ruling
 from ledgerd.carrier.billing.postings.entries import SIDES, Entry, Side
-from ledgerd.carrier.billing.postings.views import Signature
+from ledgerd.carrier.billing.postings.lines import under_current_disputes
+from ledgerd.carrier.billing.postings.views import Line, Signature
 from ledgerd.rating.periods import Days
 
 
@@ -96,6 +97,15 @@ class StatementHistory(ABC):
     periods: Sequence[PeriodStatementDigests]
     is_own_records: ClassVar[bool] = False
     journal: OwnJournal | None = None
+
+    def read_rulings(self) -> Sequence[Ruling]:
+        """Return what the account's disputes mean for it, if it can have any."""
+        return ()
+
+    def lines_of(self, sent: SentStatement) -> list[Line]:
+        """Return the lines of a statement as users see them."""
+        lines = statement_lines(sent.statement, sent.details)
+        return under_current_disputes(lines, sent.statement.period.members, self.read_rulings, sent.cut_off)
 
     @abstractmethod
     def find(self, digest: bytes | None) -> SentStatement | None:

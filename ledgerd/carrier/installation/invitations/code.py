@@ -49,12 +49,12 @@ def parse_code(text: str) -> Code:
     letters = re.sub(r"[^0-9a-z]", "", unicodedata.normalize("NFKC", text).lower()).translate(_LOOK_ALIKES)
     prefix = PREFIX.translate(_LOOK_ALIKES)
     if not letters.startswith(prefix):
-        raise ConfigError("invalid invitation code", where="CODE", expected=f"a code that begins with {PREFIX}")
+        raise ConfigError("invalid invitation code", expected=f"a code that begins with {PREFIX}")
     digits = letters.removeprefix(prefix)
     try:
         data = base64.b32decode(digits.translate(str.maketrans(_ALPHABET, _RFC_4648)) + "=" * (-len(digits) % 8))
         body = data[:-CHECKSUM_BYTES]
-        endpoint = parse_endpoint(body[SECRET_BYTES + PIN_BYTES :].decode("ascii"), where="CODE")
+        endpoint = parse_endpoint(body[SECRET_BYTES + PIN_BYTES :].decode("ascii"), where="invitation code")
     except ValueError, ConfigError:
         raise _damaged() from None
     if _to_base32(_with_checksum(body)) != digits:
@@ -77,4 +77,4 @@ def _to_base32(data: bytes) -> str:
 
 
 def _damaged() -> ConfigError:
-    return ConfigError("the invitation code is incomplete or mistyped", where="CODE", hint="Copy the whole code again")
+    return ConfigError("the invitation code is incomplete or mistyped", hint="Copy the whole code again")

@@ -83,7 +83,7 @@ class Joiner:
         reply = self._send("accept" if progress.has_accepted else "none")
         if reply.status in _REFUSALS:
             what, hint = _REFUSALS[reply.status]
-            raise ConfigError(what, where="CODE", hint=hint)
+            raise ConfigError(what, hint=hint)
         if reply.status == "other-name":
             hint = f"Ask the inviter for a new code for {self._carrier.name}"
             raise ConfigError(f"the invitation is for {reply.invited}, but you are {self._carrier.name}", hint=hint)

@@ -131,7 +131,7 @@ def new_service_link(home: Path, text: str, kafka_config: Path | None) -> Servic
     """Return the record for a code, in a directory that is new, empty or a worker's. Raises LedgerError, OSError."""
     if not text.startswith(CODE_PREFIX):
         hint = "Run ledgerctl worker invite on the service's machine"
-        raise ConfigError("invalid worker code", where="CODE", hint=hint)
+        raise ConfigError("invalid worker code", hint=hint)
     code = parse_code(text.removeprefix(CODE_PREFIX))
     home.mkdir(mode=0o700, parents=True, exist_ok=True)
     check_owner(home)

@@ -208,6 +208,9 @@ class DisputeCalls(Struct):
     total: Count
     doubtful: Count
     """Number of calls that differ from your data."""
+    never_billed: str | None = None
+    """How much of the calls' difference the agreed statements never billed to the claimant, so that a later statement
+    credits only the rest of the result. Null until the period is agreed."""
 
 
 class MessageToSign(Struct):

@@ -96,6 +96,7 @@ from ledgerd.carrier.settlement.disputes.claim_check import (
     ClaimPreview,
     compare_claimed_calls,
     preview_claim,
+    read_never_billed,
 )
 from ledgerd.carrier.settlement.disputes.disputes import REASONS, Dispute, reason_name, summarize_dispute
 from ledgerd.carrier.settlement.disputes.evidence import encode_evidence, make_evidence
@@ -371,9 +372,15 @@ class PageService:
         return parties
 
     def _read_dispute_calls(self, request: WebPageRequest) -> responses.DisputeCalls:
-        calls = compare_claimed_calls(require_shared(self._settlement), self._tables, request.dispute_id)
+        shared = require_shared(self._settlement)
+        calls = compare_claimed_calls(shared, self._tables, request.dispute_id)
         listed = sorted(calls, key=lambda call: not call.doubt)[:PREVIEW_CALLS]
-        return responses.DisputeCalls(calls=listed, total=len(calls), doubtful=sum(bool(call.doubt) for call in calls))
+        return responses.DisputeCalls(
+            calls=listed,
+            total=len(calls),
+            doubtful=sum(bool(call.doubt) for call in calls),
+            never_billed=read_never_billed(shared, self._tables, request.dispute_id),
+        )
 
     def _read_correction_calls(self, request: WebPageRequest) -> responses.CorrectedCalls:
         corrections = read_account(self._settlement, self._tables, request.partner).corrections

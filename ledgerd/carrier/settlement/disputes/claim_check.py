@@ -13,12 +13,15 @@ import msgspec
 from ledgerd.base.schemas.types import choices
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.postings.entries import member_index
+from ledgerd.carrier.billing.postings.posting import sum_never_billed
+from ledgerd.carrier.billing.statements.account_log import open_account
+from ledgerd.carrier.billing.statements.account_views import VIEW_WAIT_S
 from ledgerd.carrier.settlement.calls.disputed_calls import CallFilter, RecordedCall, read_recorded_calls
 from ledgerd.carrier.settlement.disputes.disputes import select_claimable_calls
 from ledgerd.carrier.settlement.history.dispute_history import claimed_calls, find_dispute
 from ledgerd.carrier.settlement.messages.claims import CallSide, DisputedCall
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
-from ledgerd.rating.money import format_price
+from ledgerd.rating.money import format_amount, format_price
 from ledgerd.rating.periods import Days
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING
 
@@ -69,6 +72,17 @@ def compare_claimed_calls(
         tables, case.partner, [side.record_place for call in calls for side in call.sides if side is not None]
     )
     return [_compare_with_database(call, own, opener, known) for call in calls]
+
+
+def read_never_billed(settlement: SharedAccounts, tables: DatabaseReader, dispute_id: str) -> str | None:
+    """Return how much of a claim's whole no agreed statement has billed; None if that is not known yet.
+
+    Raises LedgerError.
+    """
+    case = find_dispute(settlement, dispute_id)
+    with open_account(settlement, tables, case.partner, wait_s=VIEW_WAIT_S) as account:
+        amount = sum_never_billed(account.books, case.state.dispute_id) if account.is_synced else None
+    return None if amount is None else format_amount(amount)
 
 
 def preview_claim(

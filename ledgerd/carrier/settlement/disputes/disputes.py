@@ -127,6 +127,10 @@ class Dispute(msgspec.Struct, frozen=True):
     """None while the dispute is open."""
     calls: int
     course: list[DisputeStepSummary]
+    replaces: str = ""
+    """The ID of the rejected claim for which this is a lower offer."""
+    replaced_by: str = ""
+    """The ID of the lower offer for which this claim was withdrawn."""
 
 
 def reason_name(reason: DisputeReason) -> str:
@@ -444,6 +448,8 @@ def summarize_dispute(own: str, case: DisputeCase) -> Dispute:
         standing=None if case.standing is None else format_amount(case.standing.amount),
         result=None if case.result is None else format_amount(case.result),
         calls=0 if claim is None else claim.count,
+        replaces=case.replaces.hex(),
+        replaced_by=case.replaced_by.hex(),
         course=[
             DisputeStepSummary(
                 event.time_ms,

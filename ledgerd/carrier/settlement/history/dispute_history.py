@@ -6,6 +6,8 @@ Source: docs/settle/disputes.md, "Open a dispute".
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import combinations
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError
@@ -68,6 +70,7 @@ class DisputeCase(NamedTuple):
         award: the arbiter's decision, None if there is none or it is unknown.
         course: all steps, the earliest first.
         currency: of all amounts; empty if the statement is unknown.
+        replaces: the ID of the rejected claim for which this is a lower offer; ``replaced_by`` is the reverse.
     """
 
     partner: str
@@ -79,6 +82,8 @@ class DisputeCase(NamedTuple):
     award: Award | None
     course: list[DisputeEvent]
     currency: str = ""
+    replaces: bytes = b""
+    replaced_by: bytes = b""
 
     @property
     def opener(self) -> str:
@@ -131,7 +136,29 @@ def read_disputes(
         state = states.get(name) or _restore_state(pair, steps[name], mail, agreements)
         if state is not None:
             cases.append(_make_case(partner, pair, dispute_at(state, now_ms()), mail, steps.get(name, [])))
-    return cases
+    return _link_lower_offers(cases)
+
+
+def _link_lower_offers(cases: Sequence[DisputeCase]) -> list[DisputeCase]:
+    """Return disputes in which a lower offer and the claim that it replaces name each other. No message says so."""
+    linked = list(cases)
+    for (old_place, old), (new_place, new) in combinations(enumerate(cases), 2):
+        if _is_lower_offer(new, old):
+            linked[old_place] = linked[old_place]._replace(replaced_by=new.state.dispute_id)
+            linked[new_place] = linked[new_place]._replace(replaces=old.state.dispute_id)
+    return linked
+
+
+def _is_lower_offer(new: DisputeCase, old: DisputeCase) -> bool:
+    """Return whether a claim was opened between the rejection and the withdrawal of a higher one for the same."""
+    if [event.step for event in old.course[-2:]] != ["reject", "withdraw"] or not new.course:
+        return False
+    if old.claim is None or old.standing is None or new.claim is None:
+        return False
+    subject_of = attrgetter("opener", "days", "claim.reason", "claim.whole", "claim.count")
+    rejection, withdrawal = old.course[-2:]
+    is_between = rejection.height <= new.course[0].height <= withdrawal.height
+    return is_between and subject_of(new) == subject_of(old) and new.claim.amount < old.standing.amount
 
 
 def _restore_state(
@@ -181,6 +208,11 @@ def find_dispute(settlement: SettlementClient, dispute_id: str, partner: str = "
         )
         raise ConfigError(what, where=Setting("id", option="ID"), expected=expected, actual=dispute_id, hint=hint)
     return found[0]
+
+
+def make_rulings(cases: Sequence[DisputeCase], mail: Correspondence) -> list[Ruling]:
+    """Return what some disputes mean for the account."""
+    return [ruling for case in cases if (ruling := make_ruling(case, mail)) is not None]
 
 
 def make_ruling(case: DisputeCase, mail: Correspondence) -> Ruling | None:

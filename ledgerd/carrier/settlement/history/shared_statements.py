@@ -8,7 +8,7 @@ Source: docs/spec/protocol.md, "Accounts".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from ledger.codec import decode
 from ledger.state.statements import StatementDigest, is_month
@@ -16,7 +16,7 @@ from ledger.state_entries import PeriodStatementDigests
 from ledger.transaction import Kind
 from ledgerd.carrier.billing.formats.comments import comment_text
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent
-from ledgerd.carrier.billing.postings.books import Basis, BilledStatement
+from ledgerd.carrier.billing.postings.books import Basis, BilledStatement, Ruling
 from ledgerd.carrier.billing.postings.entries import Side, other_side
 from ledgerd.carrier.billing.postings.views import Signature
 from ledgerd.carrier.billing.statements.statement_history import SentStatement, StatementHistory
@@ -43,8 +43,10 @@ class SharedStatements(StatementHistory):
         mail: Correspondence,
         periods: Sequence[PeriodStatementDigests],
         events: Sequence[ChainEvent] = (),
+        read_rulings: Callable[[], Sequence[Ruling]] = tuple,
     ) -> None:
-        """periods: the chain's state. events: the transactions with this partner."""
+        """periods: the chain's state. events: the transactions with this partner. read_rulings: called on demand."""
+        self._read_rulings = read_rulings
         self._members = members
         self._mail = mail
         self.periods = periods
@@ -63,6 +65,10 @@ class SharedStatements(StatementHistory):
             if period.agreed is not None:
                 agreed.setdefault(period.agreed, (period.first_day, period.last_day))
         self.agreed = [self._billed(digest, days) for digest, days in agreed.items()]
+
+    def read_rulings(self) -> Sequence[Ruling]:
+        """Return what the disputes between the two mean for the account."""
+        return self._read_rulings()
 
     def find(self, digest: bytes | None) -> SentStatement | None:
         """Return the statement with a digest; None if its message is missing or invalid."""

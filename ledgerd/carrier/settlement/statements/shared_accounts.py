@@ -6,6 +6,7 @@ Source: docs/settle/partners.md.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from ledger.state.agreements import pair_of
 from ledgerd.carrier.billing.formats.account_parts import Correction, CorrectionKind, TimeShift
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.partner_records import ChainEvent
+from ledgerd.carrier.billing.postings.books import Ruling
 from ledgerd.carrier.billing.postings.statement_form import AGREED_FORM
 from ledgerd.carrier.billing.statements.account_log import AccountLog
 from ledgerd.carrier.billing.statements.account_state import AccountState
@@ -25,7 +27,12 @@ from ledgerd.carrier.billing.statements.unshifted_calls import refuse_held_calls
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.carrier.billing.terms.correction_history import CorrectionHistory
 from ledgerd.carrier.installation.own_chains import keeps_own_accounts
-from ledgerd.carrier.settlement.agreements.terms_reader import read_agreed_terms, update_keys_and_read_terms
+from ledgerd.carrier.settlement.agreements.terms_reader import (
+    accepted_offers,
+    read_agreed_terms,
+    update_keys_and_read_terms,
+)
+from ledgerd.carrier.settlement.history.dispute_history import make_rulings, read_disputes
 from ledgerd.carrier.settlement.history.shared_corrections import SharedCorrections
 from ledgerd.carrier.settlement.history.shared_statements import SharedStatements
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents
@@ -50,7 +57,13 @@ class SharedAccounts(SettlementClient, AccountLog):
     def read_statements(self, partner: str, events: Sequence[ChainEvent] = ()) -> StatementHistory:
         """Return the statements of both carriers. events: for those that the chain's state no longer has."""
         periods = self.statements_with(partner)
-        return SharedStatements(pair_of(self.member_id, partner), self.correspondence(partner), periods, events)
+        mail = self.correspondence(partner)
+
+        @cache
+        def read_rulings() -> list[Ruling]:
+            return make_rulings(read_disputes(self, partner, mail, accepted_offers(events, partner)), mail)
+
+        return SharedStatements(pair_of(self.member_id, partner), mail, periods, events, read_rulings)
 
     def read_corrections(self, partner: str) -> CorrectionHistory:
         """Return the corrections of both carriers."""

@@ -27,6 +27,7 @@ from ledgerd.carrier.billing.postings.books import Basis, Books, RateChange, Rul
 from ledgerd.carrier.billing.postings.entries import other_side
 from ledgerd.carrier.billing.postings.lines import ID_DIGITS_SHOWN
 from ledgerd.carrier.billing.postings.obstacles import (
+    ASK_FOR_NEW_STATEMENT,
     find_disagreements,
     find_gaps,
     find_overcharges,
@@ -43,7 +44,7 @@ from ledgerd.carrier.billing.sums.account_calls import read_events
 from ledgerd.carrier.settlement.agreements.iso_rounding import is_iso_agreed
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import deletion_reports, reference_keys_deleted_before
 from ledgerd.carrier.settlement.agreements.terms_reader import accepted_offers, read_partner_terms
-from ledgerd.carrier.settlement.history.dispute_history import DisputeCase, make_ruling, read_disputes
+from ledgerd.carrier.settlement.history.dispute_history import DisputeCase, make_rulings, read_disputes
 from ledgerd.carrier.settlement.history.note_history import find_notes, summarize_note
 from ledgerd.carrier.settlement.history.notice_history import notices_of
 from ledgerd.carrier.settlement.history.shared_corrections import SharedCorrections
@@ -86,7 +87,7 @@ class SharedAccountState(AccountState):
         self._links = [link for link in settlement.key_store.read_reference_keys() if link.member_id == partner]
         terms, _ = read_partner_terms(own, partner, self._links, entry, self.mail, self._events)
         self.notes = find_notes(self.mail)
-        history = SharedStatements(pair_of(own, partner), self.mail, periods, self._events)
+        history = SharedStatements(pair_of(own, partner), self.mail, periods, self._events, lambda: self.rulings)
         super().__init__(settlement, partner, terms, history)
         self._use_calls(tables, final_height)
 
@@ -98,7 +99,7 @@ class SharedAccountState(AccountState):
     @cached_property
     def rulings(self) -> list[Ruling]:
         """Return what the disputes mean for the account."""
-        return [ruling for case in self.cases if (ruling := make_ruling(case, self.mail)) is not None]
+        return make_rulings(self.cases, self.mail)
 
     def _find_billed_before(self, days: Days, basis: Basis) -> Iterator[Obstacle]:
         """Yield the obstacle for calls that a statement would bill, on days that a closed predecessor has billed."""
@@ -169,10 +170,13 @@ class SharedAccountState(AccountState):
         disagreements = list(
             find_disagreements(draft, received.entries, threshold, is_outdated=is_outdated, count_shortened=count)
         )
-        yield from disagreements
         if draft.billed_height > received.cut_off and all(obstacle.code != "stale" for obstacle in disagreements):
             text = "the statement is out of date: some of its calls were recorded after it was created"
-            yield Obstacle("stale", text, "Ask the partner for a new statement, or send yours")
+            disagreements.append(Obstacle("stale", text, ASK_FOR_NEW_STATEMENT))
+        is_ours = received.basis.sender == self.own
+        for obstacle in disagreements:
+            is_ours_to_renew = is_ours and obstacle.code == "stale"
+            yield msgspec.structs.replace(obstacle, hint="Send a new statement") if is_ours_to_renew else obstacle
 
     def _has_changed_since(self, sent: SentStatement, draft: Draft) -> bool:
         heights = [self.history.last_agreed_height, *(case.height for case in self.notes)]

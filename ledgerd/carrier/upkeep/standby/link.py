@@ -151,5 +151,5 @@ def remove_standby(carrier: Carrier) -> None:
 def parse_standby_code(text: str) -> Code:
     """Read the code that ``invite_standby`` returned. Raises ConfigError."""
     if not text.startswith(CODE_PREFIX):
-        raise ConfigError("invalid standby code", where="CODE", hint="Run ledgerctl standby invite on the primary")
+        raise ConfigError("invalid standby code", hint="Run ledgerctl standby invite on the primary")
     return parse_code(text.removeprefix(CODE_PREFIX))

@@ -34,6 +34,7 @@ from ledgerd.carrier.billing.statements.files.statement_rows import (
     line_rows,
     minutes_of,
 )
+from ledgerd.carrier.billing.statements.letterhead import name_in
 from ledgerd.carrier.billing.statements.statement_bills import ENTRY
 
 NAME_CHARACTERS: Final = 1_000
@@ -77,7 +78,7 @@ def render_balance_pdf(
     booked = details.booked
     # A company's details begin with its name. The partner of an own account has a display name instead.
     named = names if review.form.needs_approval else [review.made_by]
-    titles = {member: names[member].partition("\n")[0] or member for member in named}
+    titles = {member: name_in(names[member]) or member for member in named}
     booked = booked._replace(titles={**booked.titles, **titles})
     texts = [
         *booked.titles.values(),

@@ -40,7 +40,7 @@ from ledgerd.carrier.billing.statements.closed_files import (
 )
 from ledgerd.carrier.billing.statements.files.chain_records import group_by_transaction, read_transactions
 from ledgerd.carrier.billing.statements.files.record_index import open_record_index
-from ledgerd.carrier.billing.statements.files.statement_files import render_statement_pdf
+from ledgerd.carrier.billing.statements.files.statement_files import read_closed_titles, render_statement_pdf
 from ledgerd.carrier.billing.statements.files.statement_rows import statement_signatures
 from ledgerd.carrier.billing.statements.files.timestamping import (
     RecordsStamp,
@@ -131,7 +131,9 @@ def write_proven_statement(
             _copy_table(archive, journal, "rates", digest)
             if stamp := read_statement_stamp(journal, digest):
                 archive.add(files.TIMESTAMP_FILE, stamp)
-            _sign(archive, log.submit_signer, keys.prove_submit_key(journal))
+            _sign(
+                archive, log.submit_signer, keys.prove_submit_key(journal), read_closed_titles(journal, review, names)
+            )
 
 
 def _make_readme(review: StatementReview, closed: bytes | None, journal: OwnJournal) -> str:
@@ -221,8 +223,10 @@ def _write_receipts(
         archive.add(files.records_timestamp_file(size), response)
 
 
-def _sign(archive: _Archive, signer: TransactionSubmitter, endorsements: list[files.Endorsement]) -> None:
-    manifest = files.Manifest(archive.hashes, signer.key.public_key.hex(), endorsements=endorsements)
+def _sign(
+    archive: _Archive, signer: TransactionSubmitter, endorsements: list[files.Endorsement], titles: dict[str, str]
+) -> None:
+    manifest = files.Manifest(archive.hashes, signer.key.public_key.hex(), endorsements=endorsements, titles=titles)
     signed = msgspec.json.format(msgspec.json.encode(manifest)) + b"\n"
     archive.add(files.MANIFEST_FILE, signed)
     archive.add(files.SIGNATURE_FILE, signer.key.sign(files.signed_digest(signed)))

@@ -30,7 +30,7 @@ from ledgerd.carrier.billing.statements.files.statement_rows import (
     signed_amount,
 )
 from ledgerd.carrier.billing.statements.issuer_keys import issuer_chain_id
-from ledgerd.carrier.billing.statements.letterhead import read_addresses
+from ledgerd.carrier.billing.statements.letterhead import name_in, read_addresses, read_title
 from ledgerd.carrier.billing.statements.shared_particulars import home_of_settlement, list_signings, read_particulars
 from ledgerd.carrier.billing.sums.period_quality import describe_period_quality
 from ledgerd.rating.periods import parse_period_days
@@ -64,10 +64,22 @@ def render_statement_pdf(
     else:
         home = home_of_account(journal.path.parent)
         details, kept = _read_own_details(journal, tables, review)
-    names = {**read_addresses(home, set(members) - {*kept, *names}), **kept, **names}
-    both = {member: names.get(member, member) for member in members}
+    both = _complete_names(home, members, {**kept, **names})
     chain_id = issuer_chain_id(journal, log.signer.chain_id)
     return render_balance_pdf(review, signatures, both, chain_id=chain_id, user_fonts=fonts, details=details)
+
+
+def read_closed_titles(journal: OwnJournal, review: StatementReview, names: Mapping[str, str]) -> dict[str, str]:
+    """Return by short name what the PDF of a closed statement calls its parties. names: as for that PDF."""
+    issuer = review.made_by
+    kept = next(each.addresses for each in journal.closings if each.digest.hex() == review.digest)
+    details = _complete_names(home_of_account(journal.path.parent), [issuer], {**kept, **names})[issuer]
+    return {issuer: name_in(details) or issuer, review.partner: read_title(journal, review.digest) or review.partner}
+
+
+def _complete_names(home: Path | None, members: Sequence[str], known: Mapping[str, str]) -> dict[str, str]:
+    names = {**read_addresses(home, set(members) - known.keys()), **known}
+    return {member: names.get(member, member) for member in members}
 
 
 def _read_own_details(

@@ -72,7 +72,10 @@ def test_the_journal_and_the_unbilled_calls_add_up_to_all_calls(tmp_path):
         for day in (MONTH[0], MONTH_END, DAY):
             alpha.command("books", "balances", day, "--out", file := tmp_path / f"{day}.csv")
             balances = {row["partner"]: row["balance"] for row in rows_of(file.read_text())}
+            journal = rows_of(alpha.request("GET", f"/v1/journal?first_day=2000-01-01&last_day={day}&balanced=true"))
             for partner in ("beta", "gamma"):
+                own = (row for row in journal if row["account"] == f"assets:partners:{partner}")
+                assert sum(Decimal(row["debit"]) - Decimal(row["credit"]) for row in own) == Decimal(balances[partner])
                 (account,) = alpha.request("GET", f"/v1/books/accounts/{partner}?last_day={day}")["currencies"]
                 assert balances.pop(partner) == account["closing_balance"]
             assert not balances

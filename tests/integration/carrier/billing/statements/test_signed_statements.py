@@ -10,6 +10,7 @@ from hashlib import sha256
 from threading import Event
 from types import SimpleNamespace
 from urllib.error import HTTPError
+from urllib.parse import urlencode
 from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
@@ -32,6 +33,7 @@ from tests.integration.carrier.billing.statements import forgeries, kit
 from tests.integration.carrier.billing.statements.authority import openssl, running_authority
 from tests.integration.carrier.billing.statements.forgeries import rows_of, signed, unzip
 from tests.integration.service.whole_way_kit import RefusedError, until
+from tests.ledgerd.carrier.billing.statements.files.test_balance_pdf import text_of
 from tests.waiting import WAIT_S, wait_until
 
 SECOND = f"/statements/beta/{kit.DAYS[1]}"
@@ -68,8 +70,12 @@ def test_statement_has_only_the_rates_that_give_its_prices(issued, check):
         "200": ("0.6000", "premium", "44", "0.18"),
     }
     assert rates == {}
-    scope = "for calls, before fees and credit"
-    assert f"beta pays alpha 0.88 EUR {scope}\n  alpha pays beta 0.06 USD {scope}\n  All prices match" in output
+    totals = [
+        f"The calls total {each}, before fees and credit"
+        for each in ("0.88 EUR in favour of alpha", "0.06 USD in favour of beta")
+    ]
+    assert "\n  ".join([*totals, "All prices match"]) in output
+    assert (output.startswith("OK: statement beta-0002 for beta"), "pays" in output) == (True, False)
     assert "identity is not verified" in output
     assert "the issuer's own claim" in output
 
@@ -154,7 +160,7 @@ def test_every_forgery_fails(issued, check):
 
 
 def test_statement_with_receipts_still_verifies(check):
-    assert "beta pays alpha 0.88 EUR" in check(forgeries.FORMAT_2.read_bytes(), "--signed-only")
+    assert "0.88 EUR in favour of alpha" in check(forgeries.FORMAT_2.read_bytes(), "--signed-only")
 
 
 def test_statement_shows_no_transaction_or_block(issued):
@@ -176,11 +182,20 @@ def test_path_to_a_daily_stamp_hides_the_number_of_accounts(accounts):
     assert set(roots).isdisjoint(node for path in paths for node in path)
 
 
-def test_unsigned_statement_shows_no_amount(issued, check):
+def test_unsigned_statement_has_no_verdict_and_shows_no_amount(issued, check, tmp_path):
     for data in forgeries.RELEASED.read_bytes(), forgeries.downgraded(forgeries.FORMAT_2.read_bytes()):
-        output = check(data)
+        output = check(data, "--json", tmp_path / "report.json", status=2)
+        report = json.loads((tmp_path / "report.json").read_text())
+        assert (report["ok"], report["totals"]) == (False, [])
         assert (output.startswith("AMOUNT NOT PROVEN"), "OK" in output, "EUR" in output) == (True, False, False)
         assert "not signed" in check(data, "--signed-only", status=1)
+
+
+def test_the_verdict_names_the_statement_and_its_issuer_as_the_pdf_does(issued, check):
+    data = kit.get(issued.alpha, f"{SECOND}/proof?{urlencode({'ours': 'Alpha Télécom\nParis'})}")
+    pdf = text_of(unzip(data)["statement.pdf"])
+    assert all(text in pdf for text in ("statement beta-0002", "From Alpha Télécom"))
+    assert all(text in check(data) for text in ("statement beta-0002", "signed by Alpha Télécom (alpha)"))
 
 
 def test_cdr_export_compares_with_the_customers_own_file(issued, tmp_path):

@@ -473,6 +473,25 @@ def test_spellings_of_a_destination_are_one_group_and_one_filter(parts):
         "Zone 12": 1,
     }
     assert report_of(chains, database, summer, destination="RÉUNION - MOBILE").total.attempts == 3
+    # A part of a name selects all that have it, unless it is a whole name itself.
+    for text, attempts in ("zone 1", 2), ("Zone 12", 1), ("mobile", 3), ("o'clock", 0):
+        assert report_of(chains, database, summer, destination=text).total.attempts == attempts
+        with database.transaction(chains.sources()) as table:
+            selection = Selection((0, 9), {"destination": text})
+            assert len(call_list.list_calls(table, selection, offset=0, is_answered=False)) == attempts
+
+
+@pytest.mark.slow
+def test_groups_are_sorted_by_the_mos_that_they_show(parts):
+    chains, database = parts
+    for call, (name, mos_milli) in enumerate([("A", 4_400), ("B", 3_700), ("C", 4_000)]):
+        chains.put(2 * call, "incoming", "a", 1, destination=name, mos_milli=mos_milli)
+    sum_all(chains, Summer(database))
+    with database.transaction(chains.sources()) as table:
+        report = read_report(
+            table, Selection((0, 9), {}), NO_RATES, by=["destination"], currency="", sort="mos", limit=9
+        )
+    assert [group.mos[0].mean for group in report.groups] == [3.7, 4.0, 4.4]
 
 
 @pytest.mark.slow

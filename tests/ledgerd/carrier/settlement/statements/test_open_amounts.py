@@ -9,16 +9,30 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError
+from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.billing.accounts.account_money import account_facts
 from ledgerd.carrier.billing.formats.price_lists import rate_of
 from ledgerd.carrier.billing.postings.books import Basis
 from ledgerd.carrier.billing.postings.obstacles import Threshold, find_disagreements
 from ledgerd.carrier.billing.statements.account_log import open_account
+from ledgerd.carrier.billing.statements.account_views import find_agreed
 from ledgerd.carrier.settlement.agreements.backdating import describe_backdating
 from ledgerd.carrier.settlement.agreements.offered_decks import OfferedDeck
+from ledgerd.carrier.settlement.disputes.claim_check import read_never_billed
 from ledgerd.carrier.settlement.disputes.disputes import answer_dispute, disputes_with
+from ledgerd.cli.settle.dispute import describe_billing
 from ledgerd.rating.periods import parse_period_days
-from tests.ledgerd.carrier.billing.postings.steps import account, answer, claim, drafts, review, send, settle, sync
+from tests.ledgerd.carrier.billing.postings.steps import (
+    account,
+    adjustments,
+    answer,
+    claim,
+    drafts,
+    review,
+    send,
+    settle,
+    sync,
+)
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, Cdr, at, deck
 
 pytestmark = pytest.mark.slow
@@ -97,8 +111,59 @@ def test_a_rejected_claim_awaits_no_response_and_can_be_lowered(pair: Carriers) 
         ("withdrawn", "4.00", 1),
         ("waiting", "3.00", 1),
     ]
+    assert [(each.replaces, each.replaced_by) for each in listed] == [("", lower.id), (first, "")]
     answer(pair.beta, lower.id, "accept")
     assert settle(pair, pair.alpha, MONTH) == "alpha pays beta 8.00 EUR."
+
+
+def never_billed(pair: Carriers, dispute: str) -> set[str | None]:
+    sync(pair)
+    return {read_never_billed(one.client, one.tables, dispute) for one in pair.both}
+
+
+@pytest.mark.parametrize(("sender", "unbilled"), [("alpha", 4), ("beta", 0)])
+@pytest.mark.parametrize("result", [4, 1, 0])
+def test_a_dispute_foretells_the_next_statement(pair: Carriers, sender: str, unbilled: int, result: int) -> None:
+    """It credits the result less what the agreed statement never billed. A withdrawal has the result 0."""
+    settle(pair, getattr(pair, sender), MONTH, force=True)
+    dispute = claim(pair, pair.alpha, MONTH, "duration", amount=str(result or 4))
+    assert never_billed(pair, dispute) == {f"{unbilled}.00"}
+    answer(pair.beta if result else pair.alpha, dispute, "accept" if result else "withdraw")
+    assert never_billed(pair, dispute) == {f"{unbilled}.00"}
+    assert -sum(Decimal(amount) for *_, amount in adjustments(pair)) == result - unbilled
+    told = describe_billing(disputes_with(pair.alpha.client, "beta")[0], f"{unbilled}.00")
+    assert any(f"alpha {abs(result - unbilled)}.00 EUR" in line for line in told) == bool(unbilled)
+    assert any("according to beta's records" in line for line in told) == (not result)
+
+
+def test_the_refund_after_a_withdrawn_claim_is_under_the_dispute_that_wins_it(pair: Carriers) -> None:
+    """The first claim's call was billed at beta's figure. The second claim has it too, and one that was not."""
+    first = claim(pair, pair.alpha, MONTH, "duration")
+    assert never_billed(pair, first) == {None}
+    answer(pair.alpha, first, "withdraw")
+    pair.alpha.record(Cdr("also longer", at(31, 100), 60, False))
+    pair.beta.record(Cdr("also longer", at(31, 100), 180, True))
+    assert settle(pair, pair.alpha, MONTH, force=True) == "alpha pays beta 12.00 EUR."
+    second = claim(pair, pair.alpha, MONTH, "duration")
+    answer(pair.beta, second, "accept")
+    text = f"Dispute {second[:8]} for {MONTH}, refunding what was billed after dispute {first[:8]}"
+    assert (adjustments(pair), never_billed(pair, second)) == ([(text, "beta", "-4.00")], {"2.00"})
+
+    pair.call("later", at(32), 60)
+    pair.chain.heartbeat(2 * DAY_MS)
+    settle(pair, pair.beta, "2027-02-01")
+    for period, reference in (MONTH, first), ("2027-02-01", second):
+        agreed = find_agreed(pair.beta.client, "alpha", parse_period_days(period))
+        for shown in agreed, review(pair, pair.alpha, period):
+            assert [line.reference for line in shown.lines if line.reference] == [reference]
+    assert never_billed(pair, second) == {"2.00"}
+
+
+def test_the_sender_of_an_outdated_statement_is_told_to_send_a_new_one(pair: Carriers) -> None:
+    send(pair, pair.alpha, MONTH)
+    pair.call("late", at(31, 100), 60)
+    hints = [[each.hint for each in review(pair, one, MONTH).obstacles if each.code == "stale"] for one in pair.both]
+    assert hints == [["Send a new statement"], ["Ask the partner for a new statement, or send yours"]]
 
 
 def test_an_offer_names_the_signed_periods_and_the_rates_that_it_changes(pair: Carriers) -> None:
