@@ -28,12 +28,14 @@ RINGING_S_MAX: Final = 900
 _SCRIPT_DIRECTORIES: Final = {"kamailio": "share/kamailio/db_sqlite", "opensips": "share/opensips/sqlite"}
 _PACKAGES: Final = {"kamailio": "kamailio-sqlite-modules", "opensips": "opensips-sqlite-module"}
 _SCRIPTS: Final = ("standard-create.sql", "dialog-create.sql")
+_SETUP_KEYS: Final = "('ledger_setup_time', 'setup_time')"
+"""The supplied kamailio.cfg removes the prefix from the names in ledger.cfg."""
 _CLEANING: Final = f"""
 BEGIN IMMEDIATE;
-CREATE INDEX ledger_by_setup ON dialog_vars (dialog_value) WHERE dialog_key = 'ledger_setup_time';
+CREATE INDEX ledger_by_setup ON dialog_vars (dialog_value) WHERE dialog_key IN {_SETUP_KEYS};
 CREATE VIEW ledger_without_dialog AS
     SELECT hash_entry, hash_id, dialog_value AS setup_time FROM dialog_vars AS setup
-    WHERE dialog_key = 'ledger_setup_time'
+    WHERE dialog_key IN {_SETUP_KEYS}
     AND NOT EXISTS (SELECT 1 FROM dialog WHERE hash_entry = setup.hash_entry AND hash_id = setup.hash_id);
 CREATE TRIGGER ledger_delete_variables INSTEAD OF DELETE ON ledger_without_dialog BEGIN
     DELETE FROM dialog_vars WHERE hash_entry = old.hash_entry AND hash_id = old.hash_id;
