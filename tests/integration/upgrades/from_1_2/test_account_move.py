@@ -303,7 +303,7 @@ def continue_account(alpha, beta, first):
     (genesis := first.with_name("genesis.json")).write_bytes(unzip(first.read_bytes())["genesis.json"])
     result = CliRunner().invoke(verify.app, f"statement {second} --genesis {genesis} --earlier {first}")
     assert result.exit_code == 0, result.output
-    assert "beta pays alpha 4.35 EUR" in result.output
+    assert "4.35 EUR in favour of alpha" in result.output
     assert "should credit: 1" in result.output
 
 

@@ -34,7 +34,7 @@ def test_memory_does_not_grow_with_the_calls_or_rates(check, monkeypatch):
         second = make_statement(range(1, calls + 1), after=first)
         tracemalloc.start()
         try:
-            assert f"beta pays alpha {calls}.00 EUR" in check(first, second)
+            assert f"{calls}.00 EUR in favour of alpha" in check(first, second)
             peaks.append(tracemalloc.get_traced_memory()[1])
         finally:
             tracemalloc.stop()
