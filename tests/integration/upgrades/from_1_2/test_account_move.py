@@ -324,7 +324,7 @@ def read_and_erase_former_chain(alpha, first):
     again.write_bytes(kit.download(alpha, 0))
     assert unzip(again.read_bytes())["calls.csv"] == before["calls.csv"]
     verdict = CliRunner().invoke(verify.app, f"statement {again} --genesis {first.parent}/genesis.json")
-    assert (verdict.exit_code, verdict.output.startswith("AMOUNT NOT PROVEN")) == (2, True)
+    assert (verdict.exit_code, "AMOUNT NOT PROVEN" in verdict.output) == (2, True), verdict.output
     place = rows_of(before["calls.csv"])[0]["record"]
     assert alpha.request("GET", f"/chains/beta-own/v1/records/{place}/receipt")["tx_id"] == place[:64]
     assert len(alpha.request("GET", "/chains/beta-own.former/v1/records")["records"]) == 5
