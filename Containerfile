@@ -11,6 +11,7 @@ RUN python3 -m venv /opt/ledgerd \
     && /opt/ledgerd/bin/pip install --no-cache-dir --require-hashes --only-binary :all: -r /source/requirements.lock
 COPY . /source/
 RUN /opt/ledgerd/bin/pip install --no-cache-dir --no-deps --no-build-isolation /source \
+    && /opt/ledgerd/bin/pip uninstall --yes cython \
     && install -m 755 /source/scripts/packaging/ledgerd-container /opt/ledgerd/bin/
 
 FROM ${BASE}

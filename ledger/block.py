@@ -12,7 +12,6 @@ from typing import Annotated, NewType
 from msgspec import Meta
 
 from ledger import merkle
-from ledger.cdr import CallRecord
 from ledger.codec import U16, U32, ZERO32, Bytes20, Bytes32, Bytes64, Count, Version, Wire, encode
 from ledger.crypto import hash_of
 
@@ -244,44 +243,4 @@ def sum_totals(totals: Sequence[Totals]) -> Totals:
         server_mj=server,
         co2_ug=co2,
         mos=rated,
-    )
-
-
-def totals_of(records: Sequence[CallRecord]) -> Totals:
-    """Return the totals of records, none of which is a duplicate."""
-    if not records:
-        return EMPTY_TOTALS
-    talk = octets = device = network = server = co2 = 0
-    mos: dict[tuple[int, int], list[int]] = {}
-    for r in records:
-        answer_ms = r.answer_ms
-        # A chain may lack the rule that a call ends after it is answered, and the sum must never be negative.
-        if answer_ms and answer_ms < r.end_ms:
-            talk += r.end_ms - answer_ms
-        octets += r.octets_sent + r.octets_received
-        energy = r.energy
-        if energy is not None:
-            device += energy.device_mj
-            network += energy.network_mj
-            # divide_half_up, written out: this runs for every record.
-            server += (energy.server_mj * energy.pue_milli + 500) // 1000
-            co2 += energy.co2_ug
-        quality = r.quality
-        if quality is not None:
-            kind = (quality.method, quality.kind)
-            found = mos.get(kind)
-            if found is None:
-                mos[kind] = [quality.mean.mos_milli]
-            else:
-                found.append(quality.mean.mos_milli)
-    return Totals(
-        records=len(records),
-        void=0,
-        talk_ms=talk,
-        octets=octets,
-        device_mj=device,
-        network_mj=network,
-        server_mj=server,
-        co2_ug=co2,
-        mos=[MosTotal(int(m), int(k), len(v), sum(v), min(v)) for (m, k), v in sorted(mos.items())],
     )

@@ -369,7 +369,7 @@ PROTOCOL_OF: Final[Mapping[int, int]] = MappingProxyType({1: 1, 2: 2, 3: 2, 4: 3
 """For each record version, the first version of the protocol that accepts it."""
 SIMPLIFIED_SINCE: Final = 3
 """The first version of the protocol with the method ``simplified``."""
-_VERSION_AT = 3
+VERSION_AT = 3
 """Position of the record version in an encoded record, behind the header of an array of 16 to 65,535 fields."""
 
 
@@ -381,10 +381,18 @@ def read_records(items: Sequence[bytes], version: int = VERSION_MAX, *, where: s
     Raises as ``decode_each`` does; errors name the wrong field as ``WHERE[INDEX].FIELD``.
     """
     records = _decode_records(items, version, where)
-    if version < SIMPLIFIED_SINCE:
-        for index, record in enumerate(records):
-            check_quality_method(record, version, where=f"{where}[{index}]")
+    check_quality_methods(records, version, where=where)
     return records
+
+
+def check_quality_methods(records: Sequence[CallRecord], version: int, *, where: str) -> None:
+    """Raise as ``check_quality_method`` does for the first record that it refuses."""
+    if version < SIMPLIFIED_SINCE:
+        # Naming a record takes longer than checking it, so only those with the method are named.
+        simplified = QualityMethod.SIMPLIFIED
+        for index, record in enumerate(records):
+            if record.quality is not None and record.quality.method is simplified:
+                check_quality_method(record, version, where=f"{where}[{index}]")
 
 
 def check_quality_method(record: CallRecord, version: int, *, where: str) -> None:
@@ -399,17 +407,17 @@ def check_quality_method(record: CallRecord, version: int, *, where: str) -> Non
 
 
 def _decode_records(items: Sequence[bytes], version: int, where: str) -> list[CallRecord]:
-    versions = {item[_VERSION_AT : _VERSION_AT + 1] for item in items}
+    versions = {item[VERSION_AT : VERSION_AT + 1] for item in items}
     if len(versions) == 1:
         return decode_each(items, _record_type(versions.pop(), version), where=where)
     records: dict[int, CallRecord] = {}
     for number in versions:
-        own = [index for index, item in enumerate(items) if item[_VERSION_AT : _VERSION_AT + 1] == number]
+        own = [index for index, item in enumerate(items) if item[VERSION_AT : VERSION_AT + 1] == number]
         try:
             found = decode_each([items[index] for index in own], _record_type(number, version))
         except EncodingError:
             # The first invalid record may have another version, so all records are decoded again in order.
-            kinds = [_record_type(item[_VERSION_AT : _VERSION_AT + 1], version) for item in items]
+            kinds = [_record_type(item[VERSION_AT : VERSION_AT + 1], version) for item in items]
             return [decode_item(item, kinds[i], f"{where}[{i}]") for i, item in enumerate(items)]
         records |= zip(own, found, strict=True)
     return [records[index] for index in range(len(items))]
@@ -417,7 +425,7 @@ def _decode_records(items: Sequence[bytes], version: int, where: str) -> list[Ca
 
 def read_record(item: bytes) -> CallRecord:
     """Decode one record of any known version. Raises as ``decode`` does."""
-    return decode(item, _record_type(item[_VERSION_AT : _VERSION_AT + 1], VERSION_MAX))
+    return decode(item, _record_type(item[VERSION_AT : VERSION_AT + 1], VERSION_MAX))
 
 
 def _record_type(number: bytes, version: int) -> type[CallRecord]:

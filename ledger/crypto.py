@@ -66,6 +66,7 @@ def hash_of(tag: str, value: Any) -> bytes:
     return tagged_hash(tag, encode(value))
 
 
+@lru_cache(maxsize=4096)
 def key_id_of(public_key: bytes) -> bytes:
     """Return the 20-byte id of a compressed public key (33 bytes)."""
     return hash_of("key", public_key)[:20]

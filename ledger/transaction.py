@@ -8,7 +8,6 @@ Source: docs/spec/protocol.md, "Transaction".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from enum import IntEnum
 from typing import Annotated, Final, Literal
 
@@ -17,9 +16,8 @@ from msgspec import Meta
 
 from ledger import merkle
 from ledger.block import TxId
-from ledger.codec import Bytes20, Bytes32, Bytes64, MemberId, TimeMs, Wire, decode_each
+from ledger.codec import Bytes20, Bytes32, Bytes64, MemberId, TimeMs, Wire
 from ledger.crypto import PrivateKey, hash_of
-from ledger.errors import EncodingError
 from ledger.util.time_units import DAY_MS
 
 ITEMS_MAX = 1_000
@@ -121,11 +119,3 @@ def make_transaction(
         items_root=merkle.root_of(items),
     )
     return Transaction(envelope, key.sign(tx_id_of(envelope)), items)
-
-
-def read_envelopes(encoded: Sequence[bytes]) -> Sequence[Envelope | None]:
-    """Decode many envelopes; the result has None for each invalid one."""
-    try:
-        return decode_each(encoded, Envelope)
-    except EncodingError:
-        return [None] if len(encoded) == 1 else [read_envelopes([one])[0] for one in encoded]

@@ -13,7 +13,6 @@ import msgspec
 
 from ledger.codec import decode_noncanonical
 from ledger.crypto import tagged_hash
-from ledger.rules.record_checks_in_c import find_transaction_ids
 from p2p import limits
 from p2p.links import Deadline
 from p2p.peer_scores import PeerId
@@ -39,10 +38,7 @@ def raw_transaction_id(raw: bytes) -> bytes:
 
 def raw_transaction_ids(raws: Sequence[bytes]) -> list[bytes]:
     """Return the id of each encoded transaction, as ``raw_transaction_id`` does for one."""
-    return [
-        raw_transaction_id(raw) if found is None else found
-        for raw, found in zip(raws, find_transaction_ids(raws), strict=True)
-    ]
+    return [raw_transaction_id(raw) for raw in raws]
 
 
 class ReceivedTransaction(NamedTuple):

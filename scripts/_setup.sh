@@ -55,9 +55,18 @@ _base() {
     } | sha256sum
 }
 
-# What the project must be installed anew for: its entry points, packages and native modules.
+# What the project must be installed anew for: its entry points, packages and compiled modules.
 _project() {
-    find "$ROOT/pyproject.toml" "$ROOT/ledger" "$ROOT/ledgerd" -name '*.toml' -o -name '*.[ch]' | LC_ALL=C sort | xargs -d '\n' cat | sha256sum
+    {
+        find "$ROOT/pyproject.toml" "$ROOT/setup.py" "$ROOT/ledger" "$ROOT/ledgerd" -name '*.toml' -o -name setup.py |
+            LC_ALL=C sort | xargs -d '\n' cat
+        _compiled "source_digest()"
+    } | sha256sum
+}
+
+# _compiled CALL: print the result of a function of ledger.compiled.
+_compiled() {
+    "$PYTHON" -I -S -B -c "import sys; sys.path.insert(0, sys.argv[1]); from ledger import compiled; print(compiled.$1)" "$ROOT"
 }
 
 _say() {
@@ -65,7 +74,7 @@ _say() {
 }
 
 _build() {
-    local kind=$1 started=$SECONDS base='' project='' old=''
+    local kind=$1 started=$SECONDS base='' project='' old='' reason
     _LOG=$(mktemp) || exit 2
     _CHILD=
     trap 'rm -f "$_LOG"' EXIT
@@ -93,6 +102,8 @@ _build() {
     fi
     # Written whole or not at all: a half-written mark would never match.
     printf '%s\n%s\n%s\n' "$(_base)" "$(_project)" "$kind" >"$_MARK.new" && mv "$_MARK.new" "$_MARK"
+    reason=$(_compiled "why_uncompiled()")
+    [ -z "$reason" ] || _say "The rules run uncompiled: $reason. To see why, run: .venv/bin/python setup.py build_ext --inplace"
     _say ".venv is ready ($(_version "$PYTHON"), $((SECONDS - started)) s)."
 }
 
@@ -165,6 +176,8 @@ _find_interpreter() {
     [ -z "${LEDGERD_PYTHON:-}" ] || names=("$LEDGERD_PYTHON")
     for name in "${names[@]}"; do
         _FOUND=$(command -v "$name") && verdict=$("$_FOUND" -I -c "$_PROBE" "$PYTHON_VERSION" 2>/dev/null) || continue
+        # An activated .venv is about to be deleted, so its link to the interpreter is of no use.
+        [[ $_FOUND != "$ROOT"/.venv/* ]] || _FOUND=$(readlink -f "$_FOUND")
         [ "$verdict" != ok ] || return 0
         notes+="  $_FOUND: $verdict"$'\n'
     done

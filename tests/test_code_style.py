@@ -9,8 +9,7 @@ from tests.project_files import PACKAGES, ROOT, named
 
 POSITIONAL_ARGUMENTS_MAX = 6
 TAKE_ANY_NUMBER = {"zip", "map", "choices", "_get", "_post", "_labelled", "self._log", "DISPUTE_STATE", "ENVELOPE"}
-WRITTEN_IN_C = {"_records.rows"}
-"""These and the above accept no keywords for their values."""
+"""These accept no keywords for their values."""
 SHIFTS = (ast.LShift, ast.RShift)
 
 
@@ -36,7 +35,7 @@ def is_long_positional_call(node):
     if not isinstance(node, ast.Call):
         return False
     count = sum(not isinstance(argument, ast.Starred) for argument in node.args)
-    return count > POSITIONAL_ARGUMENTS_MAX and ast.unparse(node.func) not in TAKE_ANY_NUMBER | WRITTEN_IN_C
+    return count > POSITIONAL_ARGUMENTS_MAX and ast.unparse(node.func) not in TAKE_ANY_NUMBER
 
 
 def is_shift_without_brackets(node):

@@ -69,6 +69,12 @@ def test_project_checks_detect_sample_violations() -> None:
     ]
 
 
+def test_the_packages_contain_no_c() -> None:
+    assert [
+        path for path in tracked_files() if named(path).split("/")[0] in PACKAGES and path.suffix in {".c", ".h"}
+    ] == []
+
+
 def test_no_directory_has_too_many_files() -> None:
     counts = Counter(named(path.parent) for path in tracked_files())
     crowded = {directory: count for directory, count in counts.items() if count > DIRECTORY_FILES_MAX}

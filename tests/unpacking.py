@@ -21,7 +21,7 @@ def unpack_commit(commit: str, folder: Path, *parts: str) -> Path:
 
 
 def install_release(commit: str, folder: Path) -> Path:
-    """Install an earlier release without its C modules; skip the test if this checkout has no history."""
+    """Install an earlier release without its compiled modules; skip the test if this checkout has no history."""
     try:
         earlier_releases.install_release(commit, folder)
     except UnknownCommitError:

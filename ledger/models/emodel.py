@@ -16,7 +16,7 @@ vectors); the tests in ``tests/ledger/models`` check this.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from typing import Final
 
 from ledger.errors import FieldError
@@ -48,8 +48,7 @@ ONE_WAY_US_MAX: Final = 2_000_000
 RANDOM_MILLI: Final = 1_000
 """1000 x the burst ratio of random loss, which is the minimum."""
 
-_UNIMPAIRED_US: Final = 100_000
-"""One-way delay up to which Idd is 0: 100 ms."""
+_BILLION: Final = 10**9
 
 _IDD_MILLI: Final = load_delay_impairments()
 _IDD_STEPS_MILLI: Final = tuple(
@@ -96,7 +95,7 @@ def ie_eff_milli(ie_milli: int, bpl_milli: int, lost: int, expected: int, burst_
 
 
 def r_milli_unclamped(
-    ie_milli: int, bpl_milli: int, lost: int, expected: int, burst_milli: int, *, one_way_us: int
+    ie_milli: int, bpl_milli: int, lost: int, expected: int, burst_milli: int, one_way_us: int
 ) -> int:
     """Return R in thousandths as the formula gives it; below 0 on a very bad network."""
     return R0_MILLI - idd_milli(one_way_us) - ie_eff_milli(ie_milli, bpl_milli, lost, expected, burst_milli)
@@ -111,7 +110,7 @@ def mos_micro(r_milli: int) -> int:
     if r_milli <= 0:
         return MOS_MICRO_MIN
     r = min(r_milli, R_MILLI_MAX)
-    cubic = divide_half_up(10**15 + 35 * 10**9 * r + 7 * r * (r - 60_000) * (100_000 - r), 10**9)
+    cubic = divide_half_up(_BILLION * (1_000_000 + 35 * r) + 7 * r * (r - 60_000) * (100_000 - r), _BILLION)
     return min(MOS_MICRO_MAX, max(MOS_MICRO_MIN, cubic))
 
 
@@ -134,31 +133,14 @@ def r_milli_of(mos: int) -> int:
     return bisect_left(range(R_MILLI_MAX), mos, lo=R_MILLI_OF_MOS_1, key=mos_micro)
 
 
-def _least_r_by_mos() -> list[int]:
-    """Return the least R, in thousandths, for each MOS from 1.001 on, in steps of 0.001."""
-    r_milli = bisect_left(range(R0_MILLI), MOS_MILLI_MIN + 1, key=mos_milli)
-    steps = [r_milli]
-    gap = 0
-    for target in range(MOS_MILLI_MIN + 2, mos_milli(R0_MILLI) + 1):
-        # This runs at every start, so mos_milli is inlined: ``least`` is the value that its cubic must reach.
-        least = (1000 * target - 500) * 10**9 - 10**9 // 2 - 10**15
-        # Each thousandth of MOS needs about as much R as the previous one, so the search starts there.
-        r_milli += gap
-        while r_milli * (35 * 10**9 + 7 * (r_milli - 60_000) * (100_000 - r_milli)) >= least:
-            r_milli -= 1
-        while r_milli * (35 * 10**9 + 7 * (r_milli - 60_000) * (100_000 - r_milli)) < least:
-            r_milli += 1
-        gap = r_milli - steps[-1]
-        steps.append(r_milli)
-    return steps
-
-
-_MOS_STEPS_R_MILLI: Final = _least_r_by_mos()
-"""The result of ``_least_r_by_mos``: a search in this table is several times faster than the cubic."""
+def are_ratable(lost: int, expected: int, loss_events: int, one_way_us: int) -> bool:
+    """Return whether counters and delay can be rated; see ``rate``."""
+    has_events_of_loss = 0 < loss_events <= lost if lost else not loss_events
+    return expected > 0 and 0 <= lost <= expected and has_events_of_loss and 0 <= one_way_us <= ONE_WAY_US_MAX
 
 
 def rate(
-    ie_milli: int, bpl_milli: int, *, lost: int, expected: int, loss_events: int, one_way_us: int
+    ie_milli: int, bpl_milli: int, lost: int, expected: int, loss_events: int, one_way_us: int
 ) -> tuple[int, int] | None:
     """Return ``(r_milli, mos_milli)`` of a call by the E-model, or None if it cannot be rated.
 
@@ -170,28 +152,8 @@ def rate(
     a loss event, more events than losses, more lost than expected, anything negative). Unratable is not
     bad: the record then has no quality.
     """
-    if not 0 <= lost <= expected or not expected:
+    if not are_ratable(lost, expected, loss_events, one_way_us):
         return None
-    # What follows is mos_milli(r_milli_unclamped(...)) written out: every rated record passes through here twice.
-    r_milli = R0_MILLI - ie_milli
-    if one_way_us > _UNIMPAIRED_US:
-        if one_way_us > ONE_WAY_US_MAX:
-            return None
-        ms = one_way_us // 1000
-        r_milli -= _IDD_MILLI[ms] + (_IDD_STEPS_MILLI[ms] * (one_way_us - 1000 * ms) + 500) // 1000
-    elif one_way_us < 0:
-        return None
-    if lost:
-        if not 0 < loss_events <= lost:
-            return None
-        spread = loss_events * expected
-        burst_milli = (1000 * lost * (expected - lost) + (spread >> 1)) // spread
-        if burst_milli < 1000:  # noqa: PLR1730 - max() costs four times as much
-            burst_milli = 1000
-        divisor = 100_000_000 * lost + bpl_milli * expected * burst_milli
-        r_milli -= (100_000 * (IE_MILLI_MAX - ie_milli) * lost * burst_milli + (divisor >> 1)) // divisor
-    elif loss_events:
-        return None
-    if r_milli < 0:  # noqa: PLR1730 - as above
-        r_milli = 0
-    return r_milli, MOS_MILLI_MIN + bisect_right(_MOS_STEPS_R_MILLI, r_milli)
+    burst_milli = burst_ratio_milli(lost, expected, loss_events)
+    r_milli = max(0, r_milli_unclamped(ie_milli, bpl_milli, lost, expected, burst_milli, one_way_us))
+    return r_milli, mos_milli(r_milli)

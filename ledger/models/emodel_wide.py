@@ -67,7 +67,7 @@ def ie_eff_milli(scale: Scale, ie_milli: int, bpl_milli: int, lost: int, expecte
     )
 
 
-def r_milli_unclamped(scale: Scale, ie_milli: int, bpl_milli: int, lost: int, expected: int, *, one_way_us: int) -> int:
+def r_milli_unclamped(scale: Scale, ie_milli: int, bpl_milli: int, lost: int, expected: int, one_way_us: int) -> int:
     """Return R in thousandths as the formula gives it; below 0 on a very bad network."""
     return scale.r0_milli - idd_milli(scale, one_way_us) - ie_eff_milli(scale, ie_milli, bpl_milli, lost, expected)
 
@@ -96,19 +96,16 @@ def r_milli_of(scale: Scale, mos: int) -> int:
 
 
 def rate(
-    scale: Scale, ie_milli: int, bpl_milli: int, *, lost: int, expected: int, loss_events: int, one_way_us: int
+    scale: Scale, ie_milli: int, bpl_milli: int, lost: int, expected: int, loss_events: int, one_way_us: int
 ) -> tuple[int, int] | None:
     """Return ``(r_milli, mos_milli)`` of a call by this band's model, or None if it cannot be rated.
 
     Arguments and reasons for None are those of ``emodel.rate``; losses in bursts (a burst ratio above 1) cannot be
     rated either. R is limited to 0 to ``scale.r0_milli``.
     """
-    if not 0 <= lost <= expected or not expected or not 0 <= one_way_us <= emodel.ONE_WAY_US_MAX:
+    if not emodel.are_ratable(lost, expected, loss_events, one_way_us):
         return None
-    if lost:
-        if not 0 < loss_events <= lost or emodel.burst_ratio_milli(lost, expected, loss_events) > emodel.RANDOM_MILLI:
-            return None
-    elif loss_events:
+    if emodel.burst_ratio_milli(lost, expected, loss_events) > emodel.RANDOM_MILLI:
         return None
     r_milli = r_milli_unclamped(scale, ie_milli, bpl_milli, lost, expected, one_way_us=one_way_us)
     return max(0, r_milli), mos_milli(scale, r_milli)

@@ -10,7 +10,6 @@ Source: docs/spec/rules.md, "limits".
 from __future__ import annotations
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from ledger.cdr import CallRecord, Conference, ConferenceRecord, ConferenceTopology
@@ -42,10 +41,10 @@ _VARIABLE_PAYLOAD_OCTETS: Final = {
 """Longest packet by codec row at the codec's highest rate: AMR 12.2 (RFC 4867), GSM-HR 5.6 (RFC 5993), Speex 44
 (RFC 5574), AMR-WB 23.85 (RFC 4867), Opus 510 (RFC 6716), EVS 128 kbit/s (3GPP TS 26.445)."""
 
-PACKET_US: Final[Mapping[int, int]] = MappingProxyType({row: codec.packet_us for row, codec in CODECS.items()})
-PAYLOAD_OCTETS_MAX: Final[Mapping[int, int]] = MappingProxyType(
-    {row: codec.payload_octets or _VARIABLE_PAYLOAD_OCTETS.get(row, PACKET_OCTETS_MAX) for row, codec in CODECS.items()}
-)
+PACKET_US: Final[Mapping[int, int]] = {row: codec.packet_us for row, codec in CODECS.items()}
+PAYLOAD_OCTETS_MAX: Final[Mapping[int, int]] = {
+    row: codec.payload_octets or _VARIABLE_PAYLOAD_OCTETS.get(row, PACKET_OCTETS_MAX) for row, codec in CODECS.items()
+}
 """Longest packet by codec row."""
 
 
@@ -60,7 +59,9 @@ def count_streams_in(conference: Conference) -> tuple[int, int]:
 
 def count_streams(record: CallRecord) -> tuple[int, int]:
     """Return how many streams a call can send and receive at once: more than one only in some conferences."""
-    return count_streams_in(record.conference) if isinstance(record, ConferenceRecord) else (1, 1)
+    if isinstance(record, ConferenceRecord):
+        return count_streams_in(record.conference)
+    return 1, 1
 
 
 def media_max(codec: int, duration_ms: int, streams: int = 1) -> tuple[int, int]:
@@ -72,4 +73,5 @@ def media_max(codec: int, duration_ms: int, streams: int = 1) -> tuple[int, int]
     packets = PACKETS_PER_MS_MAX * (duration_ms + _SPARE_MS)
     if packet_us:
         packets = min(packets, 2 * streams * (-(-1000 * duration_ms // packet_us) + _SPARE_PACKETS))
-    return packets, packets * PAYLOAD_OCTETS_MAX.get(codec, PACKET_OCTETS_MAX)
+    packet_octets = PAYLOAD_OCTETS_MAX.get(codec, PACKET_OCTETS_MAX)
+    return packets, packets * packet_octets

@@ -7,7 +7,6 @@ multiple of a tenth, its result may be one tenth lower. Rules therefore tolerate
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from typing import Final
 
 STEP_MILLI: Final = 100
@@ -18,6 +17,7 @@ MOS_MILLI_MAX: Final = 4_400
 
 MOS_MILLI_MIN: Final = 1_000
 
+_BILLION: Final = 10**9
 _R_QUARTERS_0: Final = 372_800
 """93.2 in quarters of a thousandth: one ppm of loss costs exactly one quarter of a thousandth of R."""
 
@@ -27,15 +27,8 @@ def _mos_x10_of(q: int) -> int:
     if q <= 0:
         return 10
     # 10 x (1 + 0.035 R + 0.000007 R (R - 60) (100 - R)) with R = q / 4000.
-    tenths = (64 * 10**15 + 56 * 10**10 * q + 7 * q * (q - 240_000) * (400_000 - q)) // (64 * 10**14)
+    tenths = (_BILLION * (64_000_000 + 560 * q) + 7 * q * (q - 240_000) * (400_000 - q)) // (6_400_000 * _BILLION)
     return max(tenths, 10)
-
-
-STEPS_Q: Final = tuple(
-    bisect_left(range(_R_QUARTERS_0 + 1), tenths, key=_mos_x10_of)
-    for tenths in range(11, _mos_x10_of(_R_QUARTERS_0) + 1)
-)
-"""The least R x 4000 at which MOS reaches 1.1, 1.2 ... 4.4: to search in this table is faster than the cubic."""
 
 
 def mos_milli(rtt_us: int, jitter_us: int, loss_ppm: int) -> int:
@@ -50,8 +43,8 @@ def mos_milli(rtt_us: int, jitter_us: int, loss_ppm: int) -> int:
     """
     effective_ms = rtt_us // 1000 + 2 * (jitter_us // 1000) + 10
     if effective_ms < 160:
-        return MOS_MILLI_MIN + STEP_MILLI * bisect_right(STEPS_Q, _R_QUARTERS_0 - 100 * effective_ms - loss_ppm)
-    return MOS_MILLI_MIN + STEP_MILLI * bisect_right(STEPS_Q, _R_QUARTERS_0 - 400 * (effective_ms - 120) - loss_ppm)
+        return STEP_MILLI * _mos_x10_of(_R_QUARTERS_0 - 100 * effective_ms - loss_ppm)
+    return STEP_MILLI * _mos_x10_of(_R_QUARTERS_0 - 400 * (effective_ms - 120) - loss_ppm)
 
 
 def mos_x10(rtt_us: int, jitter_us: int, loss_ppm: int) -> int:

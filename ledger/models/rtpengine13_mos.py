@@ -110,9 +110,11 @@ def mos_x10_fullband(rtt_us: int, jitter_us: int, loss_ppm: int) -> int:
     return 10 if r < 0 else _mos_x10_of(divide_half_up(100 * 100 * r, emodel_wide.FULLBAND.r_percent))
 
 
-def mos_milli(rtt_us: int, jitter_us: int, loss_ppm: int, *, fullband: bool = False) -> int:
+def mos_milli(rtt_us: int, jitter_us: int, loss_ppm: int, fullband: bool = False) -> int:
     """Return MOS in thousandths as a record has it: a multiple of 100 from 1000 to 4500.
 
     fullband: the codec's clock runs at 48 kHz. Other arguments: see ``mos_x10``.
     """
-    return 100 * (mos_x10_fullband if fullband else mos_x10)(rtt_us, jitter_us, loss_ppm)
+    if fullband:
+        return 100 * mos_x10_fullband(rtt_us, jitter_us, loss_ppm)
+    return 100 * mos_x10(rtt_us, jitter_us, loss_ppm)

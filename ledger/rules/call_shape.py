@@ -10,7 +10,7 @@ from ledger.cdr import CallRecord
 from ledger.models.media_limits import count_streams
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS
-from ledger.rules.base import Check, RuleContext, RuleModule, Violation
+from ledger.rules.base import RuleContext, RuleModule, Violation
 from ledger.rules.figure_formatting import format_ms
 
 _NAME: Final = "call-shape"
@@ -79,34 +79,34 @@ def _packets_violation(record: CallRecord, most: int, packet_us: int) -> Violati
     )
 
 
-def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
-    slack = parameters["packet_slack"]
-    drift_ppm = parameters["clock_drift_ppm"]
-    packet_us_of = {row: codec.packet_us for row, codec in CODECS.items()}
+class _Rules:
+    """The rules with the parameters of one chain."""
 
-    def check(records: Iterable[CallRecord]) -> Violation | None:
+    def __init__(self, parameters: Mapping[str, int], _context: RuleContext) -> None:
+        self.slack = parameters["packet_slack"]
+        self.drift_ppm = parameters["clock_drift_ppm"]
+        self.packet_us_of = {row: codec.packet_us for row, codec in CODECS.items()}
+
+    def check(self, records: Iterable[CallRecord]) -> Violation | None:
         for record in records:
             setup_ms = record.setup_ms
             answer_ms = record.answer_ms
             end_ms = record.end_ms
             if end_ms < setup_ms or (answer_ms and not setup_ms <= answer_ms <= end_ms):
                 return _times_violation(setup_ms, answer_ms, end_ms)
-            try:
-                packet_us = packet_us_of[record.codec]
-            except KeyError:
+            if record.codec not in self.packet_us_of:
                 return _codec_violation(record.codec)
+            packet_us = self.packet_us_of[record.codec]
             packets_sent = record.packets_sent
             if packets_sent and packet_us:
                 fitting = -(-1000 * (end_ms - setup_ms) // packet_us)
                 # The exact limit is slower to compute, and is needed only if this lower bound is exceeded.
-                if packets_sent > fitting + slack:
-                    most = fitting + slack + divide_half_up(fitting * drift_ppm, 1_000_000)
+                if packets_sent > fitting + self.slack:
+                    most = fitting + self.slack + divide_half_up(fitting * self.drift_ppm, 1_000_000)
                     most *= count_streams(record)[0]
                     if packets_sent > most:
                         return _packets_violation(record, most, packet_us)
         return None
-
-    return check
 
 
 MODULE: Final = RuleModule(
@@ -129,7 +129,7 @@ MODULE: Final = RuleModule(
             ),
         }
     ),
-    compile_check=_compile,
+    compile_check=lambda parameters, context: _Rules(parameters, context).check,
     since=1,
 )
 """These rules as a module that a chain can use."""

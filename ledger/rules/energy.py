@@ -15,11 +15,14 @@ from ledger.models.energy import (
     PUE_MILLI_MIN,
     device_bounds_mj,
 )
+from ledger.models.rounding import divide_half_up
 from ledger.models.tables import INTENSITY_MG_PER_KWH
-from ledger.rules.base import Check, RuleContext, RuleModule, Violation
+from ledger.rules.base import RuleContext, RuleModule, Violation
 from ledger.rules.figure_formatting import format_milli
 
 _NAME: Final = "energy"
+_NO_DEVICE: Final = DeviceClass.NONE
+_METERED: Final = EnergyMethod.METERED
 
 
 def _network_coefficients() -> dict[int, dict[int, tuple[int, int, int]]]:
@@ -39,18 +42,16 @@ def _intensities(context: RuleContext) -> dict[str, dict[str, int]]:
     return zones_of
 
 
-def _compile(parameters: Mapping[str, int], context: RuleContext) -> Check:
-    pue_max = parameters["pue_milli_max"]
-    power_mw_of = dict(DEVICE_POWER_MW)
-    coefficients_of = _network_coefficients()
-    zones_of = _intensities(context)
-    no_device = DeviceClass.NONE.value
-    metered = EnergyMethod.METERED.value
-    pue_min = PUE_MILLI_MIN
-    half = MJ_MG_PER_UG // 2
-    per_ug = MJ_MG_PER_UG
+class _Rules:
+    """The rules with the parameters of one chain."""
 
-    def check(records: Iterable[CallRecord]) -> Violation | None:
+    def __init__(self, parameters: Mapping[str, int], context: RuleContext) -> None:
+        self.pue_max = parameters["pue_milli_max"]
+        self.power_mw_of = dict(DEVICE_POWER_MW)
+        self.coefficients_of = _network_coefficients()
+        self.zones_of = _intensities(context)
+
+    def check(self, records: Iterable[CallRecord]) -> Violation | None:
         for record in records:
             energy = record.energy
             if energy is None:
@@ -67,39 +68,38 @@ def _compile(parameters: Mapping[str, int], context: RuleContext) -> Check:
             if server_mj:
                 total_mj += (server_mj * pue_milli + 500) // 1000
             device_class = energy.device_class
-            if not total_mj and talk_ms and device_class != no_device:
+            if not total_mj and talk_ms and device_class != _NO_DEVICE:
                 return _missing_energy_violation(energy, talk_ms)
             # These are the bounds of ``device_bounds_mj``, compared without a division.
-            least_mw, most_mw = power_mw_of[device_class]
+            least_mw, most_mw = self.power_mw_of[device_class]
             device_uj = 1000 * device_mj
             if not least_mw * talk_ms - 1000 < device_uj < most_mw * (end_ms - record.setup_ms) + 1000:
                 return _device_violation(record, energy, talk_ms)
             method = energy.method
-            if method != metered:
+            if method != _METERED:
                 try:
-                    per_octet, per_ms, divisor = coefficients_of[method][energy.boundary]
+                    per_octet, per_ms, divisor = self.coefficients_of[method][energy.boundary]
                 except KeyError:
                     return _boundary_violation(energy)
                 expected_mj = per_octet * (record.octets_sent + record.octets_received)
                 if per_ms:
                     expected_mj += per_ms * talk_ms
-                expected_mj = (expected_mj + (divisor >> 1)) // divisor
+                expected_mj = divide_half_up(expected_mj, divisor)
                 if network_mj != expected_mj:
                     return _network_violation(record, energy, talk_ms, expected_mj)
-            if not pue_min <= pue_milli <= pue_max:
-                return _pue_violation(energy, pue_max)
+            if not PUE_MILLI_MIN <= pue_milli <= self.pue_max:
+                return _pue_violation(energy, self.pue_max)
             intensity = energy.intensity_mg_per_kwh
             try:
-                is_intensity = intensity == zones_of[energy.intensity_table][energy.grid_zone]
+                is_intensity = intensity == self.zones_of[energy.intensity_table][energy.grid_zone]
             except KeyError:
                 is_intensity = False
             if not is_intensity:
-                return _intensity_violation(energy, zones_of)
-            if energy.co2_ug != (total_mj * intensity + half) // per_ug:
-                return _co2_violation(energy, total_mj, (total_mj * intensity + half) // per_ug)
+                return _intensity_violation(energy, self.zones_of)
+            expected_ug = divide_half_up(total_mj * intensity, MJ_MG_PER_UG)
+            if energy.co2_ug != expected_ug:
+                return _co2_violation(energy, total_mj, expected_ug)
         return None
-
-    return check
 
 
 def _missing_energy_violation(energy: Energy, talk_ms: int) -> Violation:
@@ -272,7 +272,7 @@ MODULE: Final = RuleModule(
             ),
         }
     ),
-    compile_check=_compile,
+    compile_check=lambda parameters, context: _Rules(parameters, context).check,
     since=1,
 )
 """These rules as a module that a chain can use."""

@@ -7,7 +7,7 @@ from types import MappingProxyType
 from typing import Final
 
 from ledger.cdr import CallRecord, Levels
-from ledger.rules.base import Check, RuleContext, RuleModule, Violation
+from ledger.rules.base import RuleContext, RuleModule, Violation
 
 _NAME: Final = "levels"
 
@@ -15,11 +15,14 @@ UNAVAILABLE: Final = 127
 """The value for "not measured" in a report (RFC 3611, section 4.7); a record has null instead."""
 
 
-def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
-    level_max_dbm0 = parameters["level_max_dbm0"]
-    duration_slack_ms = parameters["duration_slack_ms"]
+class _Rules:
+    """The rules with the parameters of one chain."""
 
-    def check(records: Iterable[CallRecord]) -> Violation | None:
+    def __init__(self, parameters: Mapping[str, int], _context: RuleContext) -> None:
+        self.level_max_dbm0 = parameters["level_max_dbm0"]
+        self.duration_slack_ms = parameters["duration_slack_ms"]
+
+    def check(self, records: Iterable[CallRecord]) -> Violation | None:
         for record in records:
             levels = record.levels
             if levels is None:
@@ -28,15 +31,15 @@ def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
                 return _unavailable_violation()
             signal = levels.signal_dbm0
             noise = levels.noise_dbm0
-            if (signal is not None and signal > level_max_dbm0) or (noise is not None and noise > level_max_dbm0):
-                return _level_violation(levels, level_max_dbm0)
-            longest_ms = record.end_ms - record.setup_ms + duration_slack_ms
+            if (signal is not None and signal > self.level_max_dbm0) or (
+                noise is not None and noise > self.level_max_dbm0
+            ):
+                return _level_violation(levels, self.level_max_dbm0)
+            longest_ms = record.end_ms - record.setup_ms + self.duration_slack_ms
             violation = _check_bursts(levels, longest_ms) or _check_buffer(levels)
             if violation is not None:
                 return violation
         return None
-
-    return check
 
 
 def _unavailable_violation() -> Violation:
@@ -144,7 +147,7 @@ MODULE: Final = RuleModule(
             "buffer": "The jitter buffer's nominal delay is at most its maximum.",
         }
     ),
-    compile_check=_compile,
+    compile_check=lambda parameters, context: _Rules(parameters, context).check,
     since=1,
 )
 """These rules as a module that a chain can use."""

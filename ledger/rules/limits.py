@@ -17,13 +17,15 @@ from ledger.cdr import (
     EnergyMethod,
     Levels,
     Quality,
+    Reading,
     StreamRecord,
 )
 from ledger.models.energy import SERVER_MW_MAX, metered_mj_max
 from ledger.models.media_limits import PACKET_OCTETS_MAX, STREAM_OCTETS_PER_MS_MAX, count_streams, media_max
-from ledger.rules.base import Check, RuleContext, RuleModule, Violation
+from ledger.rules import mos_limits
+from ledger.rules.base import RuleContext, RuleModule, Violation
 from ledger.rules.figure_formatting import format_milli, format_ms
-from ledger.rules.mos_limits import NAME, check_mos
+from ledger.rules.mos_limits import NAME
 from ledger.streaming_session import Stream
 
 VIDEO_KBPS_MAX: Final = 1_000_000
@@ -119,55 +121,60 @@ def _check_stalled(stream: Stream) -> Violation | None:
     )
 
 
+_METERED: Final = EnergyMethod.METERED
 ECHO_LOSS_DB_MAX: Final = 126
 """Greatest value in a report: 127 stands for "not measured" (RFC 3611, section 4.7.4)."""
 
 
-def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
-    slack_ms = parameters["time_spare_ms"]
-    delay_ms_max = parameters["delay_ms_max"]
-    server_mw_max = parameters["server_mw_max"]
+class _Rules:
+    """The rules with the parameters of one chain."""
 
-    def check(records: Iterable[CallRecord]) -> Violation | None:
+    def __init__(self, parameters: Mapping[str, int], _context: RuleContext) -> None:
+        self.slack_ms = parameters["time_spare_ms"]
+        self.delay_ms_max = parameters["delay_ms_max"]
+        self.server_mw_max = parameters["server_mw_max"]
+        self.mos_limits = mos_limits.MosLimits(parameters)
+
+    def check(self, records: Iterable[CallRecord]) -> Violation | None:
         for record in records:
             # Below 0 on a chain without the rules that put the times in order.
             duration_ms = max(0, record.end_ms - record.setup_ms)
-            lasted_ms = duration_ms + slack_ms
-            violation = _check_media(record, duration_ms)
+            lasted_ms = duration_ms + self.slack_ms
+            stream = record.stream if isinstance(record, StreamRecord) else None
+            violation = _check_media(record, duration_ms, is_stream=stream is not None)
             if violation is None and record.quality is not None:
-                violation = _check_delays(record.quality, min(delay_ms_max, lasted_ms)) or check_mos(
-                    record.quality, parameters
-                )
+                most_ms = min(self.delay_ms_max, lasted_ms)
+                violation = _check_delays(record.quality, most_ms) or self.mos_limits.check(record.quality)
             if violation is None and record.levels is not None:
-                violation = _check_levels(record.levels, delay_ms_max)
+                violation = _check_levels(record.levels, self.delay_ms_max)
             if violation is None and record.energy is not None:
-                violation = _check_energy(record, record.energy, lasted_ms, server_mw_max)
-            if violation is None and isinstance(record, StreamRecord):
-                violation = check_stream(record.stream, lasted_ms)
+                violation = _check_energy(record, record.energy, lasted_ms, self.server_mw_max)
+            if violation is None and stream is not None:
+                violation = check_stream(stream, lasted_ms)
             if violation is not None:
                 return violation
         return None
 
-    return check
 
-
-def _check_media(record: CallRecord, duration_ms: int) -> Violation | None:
+def _check_media(record: CallRecord, duration_ms: int, is_stream: bool) -> Violation | None:
     sent = record.packets_sent
     received = record.packets_received
-    is_stream = isinstance(record, StreamRecord)
     expected = 0 if record.quality is None else record.quality.packets_expected
     octets_sent = record.octets_sent
     octets_received = record.octets_received
     streams_sent, streams_received = count_streams(record)
     most_packets_sent, most_sent = media_max(record.codec, duration_ms, streams_sent)
-    most_packets_received, most_received = media_max(record.codec, duration_ms, streams_received)
-    for field, packets, most in (
-        ("packets_sent", sent, most_packets_sent),
-        ("packets_received", received, most_packets_received),
-        ("quality.packets_expected", expected, max(most_packets_sent, most_packets_received)),
-    ):
-        if packets > most:
-            return _packets_violation(field, packets, most, duration_ms)
+    most_packets_received = most_packets_sent
+    most_received = most_sent
+    if streams_received != streams_sent:
+        most_packets_received, most_received = media_max(record.codec, duration_ms, streams_received)
+    most_expected = max(most_packets_sent, most_packets_received)
+    if sent > most_packets_sent:
+        return _packets_violation("packets_sent", sent, most_packets_sent, duration_ms)
+    if received > most_packets_received:
+        return _packets_violation("packets_received", received, most_packets_received, duration_ms)
+    if expected > most_expected:
+        return _packets_violation("quality.packets_expected", expected, most_expected, duration_ms)
     if is_stream:
         most_sent = most_received = STREAM_OCTETS_PER_MS_MAX * (duration_ms + 1000)
     else:
@@ -212,12 +219,20 @@ def _check_delays(quality: Quality, most_ms: int) -> Violation | None:
     most_us = 1000 * most_ms
     if quality.one_way_us is not None and quality.one_way_us > most_us:
         return _delay_violation("one_way_us", quality.one_way_us, most_us)
-    for name, reading in (("mean", quality.mean), ("worst", quality.worst), ("best", quality.best)):
-        if reading is not None:
-            if reading.rtt_us > most_us:
-                return _delay_violation(f"{name}.rtt_us", reading.rtt_us, most_us)
-            if reading.jitter_us > most_us:
-                return _delay_violation(f"{name}.jitter_us", reading.jitter_us, most_us)
+    return (
+        _check_reading_delays("mean", quality.mean, most_us)
+        or _check_reading_delays("worst", quality.worst, most_us)
+        or _check_reading_delays("best", quality.best, most_us)
+    )
+
+
+def _check_reading_delays(name: str, reading: Reading | None, most_us: int) -> Violation | None:
+    if reading is None:
+        return None
+    if reading.rtt_us > most_us:
+        return _delay_violation(f"{name}.rtt_us", reading.rtt_us, most_us)
+    if reading.jitter_us > most_us:
+        return _delay_violation(f"{name}.jitter_us", reading.jitter_us, most_us)
     return None
 
 
@@ -256,7 +271,7 @@ def _check_levels(levels: Levels, delay_ms_max: int) -> Violation | None:
 
 
 def _check_energy(record: CallRecord, energy: Energy, lasted_ms: int, server_mw_max: int) -> Violation | None:
-    if energy.method == EnergyMethod.METERED:
+    if energy.method == _METERED:
         most_mj = metered_mj_max(energy.boundary, record.octets_sent + record.octets_received, lasted_ms)
         if energy.network_mj > most_mj:
             boundary = EnergyBoundary(energy.boundary).name.lower()
@@ -345,7 +360,7 @@ MODULE: Final = RuleModule(
             **STREAM_RULES,
         }
     ),
-    compile_check=_compile,
+    compile_check=lambda parameters, context: _Rules(parameters, context).check,
     since=3,
 )
 """These rules as a module that a chain can use."""

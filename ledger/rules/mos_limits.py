@@ -24,7 +24,12 @@ _EXACT: Final = frozenset({QualityMethod.G107, QualityMethod.G107_1, QualityMeth
 _REPORTED: Final = frozenset({QualityMethod.RFC3611, QualityMethod.MEASURED})
 _RTPENGINE: Final = frozenset({QualityMethod.RTPENGINE_10, QualityMethod.RTPENGINE_13})
 _PPM: Final = 1_000_000
-_TOP_MILLI: Final = {(method, band): mos_milli_max(method, band) for method in QualityMethod for band in AudioBand}
+_TOP_MILLI: Final = {method: {band: mos_milli_max(method, band) for band in AudioBand} for method in QualityMethod}
+_CONVERSATIONAL: Final = MosKind.CQ
+_FULLBAND: Final = AudioBand.FULLBAND
+_FREESWITCH: Final = QualityMethod.FREESWITCH
+_RTPENGINE_10: Final = QualityMethod.RTPENGINE_10
+_SIMPLIFIED: Final = QualityMethod.SIMPLIFIED
 
 
 def mos_lost_to_delay_milli(one_way_us: int) -> int:
@@ -37,7 +42,7 @@ LATEST_COST_MILLI: Final = mos_lost_to_delay_milli(emodel.ONE_WAY_US_MAX)
 
 
 def best_possible_mos_milli(
-    quality: Quality, reading: Reading, loss_ppm: int, delay_us_max: int, *, one_way_us: int = 0
+    quality: Quality, reading: Reading, loss_ppm: int, delay_us_max: int, one_way_us: int = 0
 ) -> int:
     """Return the best possible MOS, in thousandths, for a packet loss and the delay of ``reading``.
 
@@ -45,10 +50,10 @@ def best_possible_mos_milli(
     does not have it.
     """
     method = quality.method
-    top_milli = _TOP_MILLI[method, quality.band]
+    top_milli = _TOP_MILLI[method][quality.band]
     most_milli = 1_000 + (top_milli - 1_000) * (_PPM - loss_ppm) // _PPM
     # Delay affects only a conversational MOS, and FreeSWITCH's formula ignores it.
-    if quality.kind != MosKind.CQ or method == QualityMethod.FREESWITCH:
+    if quality.kind != _CONVERSATIONAL or method == _FREESWITCH:
         return most_milli
     if method in _RTPENGINE:
         # A mean delay may come from only a few intervals, so only their share of the call is reduced.
@@ -60,36 +65,50 @@ def best_possible_mos_milli(
     return min(most_milli, top_milli - cost_milli)
 
 
-def check_mos(quality: Quality, parameters: Mapping[str, int]) -> Violation | None:
-    """Check that each MOS and R is possible with the packet loss and delay of the same reading."""
-    if quality.method in _EXACT:
+class MosLimits:
+    """The limits of MOS and R with the parameters of one chain."""
+
+    def __init__(self, parameters: Mapping[str, int]) -> None:
+        self.spare_milli = parameters["mos_spare_milli"]
+        self.freeswitch_spare_milli = parameters["freeswitch_spare_milli"]
+        self.mean_spare_milli = parameters["mean_spare_milli"]
+        self.delay_us_max = max(1, 1000 * parameters["delay_ms_max"])
+
+    def check(self, quality: Quality) -> Violation | None:
+        """Check that each MOS and R is possible with the packet loss and delay of the same reading."""
+        method = quality.method
+        if method in _EXACT:
+            return None
+        spare_milli = self.freeswitch_spare_milli if method == _FREESWITCH else self.spare_milli
+        mean = quality.mean
+        lost_ppm = _PPM * min(quality.packets_lost, quality.packets_expected) // (quality.packets_expected or 1)
+        if method == _SIMPLIFIED:
+            return _check_simplified(quality, mean.loss_ppm or lost_ppm, spare_milli)
+        loss_ppm = max(mean.loss_ppm, lost_ppm)
+        one_way_us = quality.one_way_us or 0
+        most_milli = best_possible_mos_milli(quality, mean, loss_ppm, self.delay_us_max, one_way_us) + spare_milli
+        if mean.mos_milli > most_milli:
+            return _mos_violation("mean", mean, loss_ppm, most_milli)
+        violation = self._check_reading(quality, "worst", quality.worst, spare_milli) or self._check_reading(
+            quality, "best", quality.best, spare_milli
+        )
+        if violation is not None:
+            return violation
+        if method in _RTPENGINE:
+            return _check_mean(quality, self.mean_spare_milli)
+        if method in _REPORTED and quality.r_milli is not None:
+            mos_milli = mos_of_r(quality.r_milli, AudioBand(quality.band))
+            if mos_milli > most_milli:
+                return _r_violation(quality.r_milli, mos_milli, most_milli)
         return None
-    spare_milli = parameters[
-        "freeswitch_spare_milli" if quality.method == QualityMethod.FREESWITCH else "mos_spare_milli"
-    ]
-    delay_us_max = max(1, 1000 * parameters["delay_ms_max"])
-    mean = quality.mean
-    lost_ppm = _PPM * min(quality.packets_lost, quality.packets_expected) // (quality.packets_expected or 1)
-    if quality.method == QualityMethod.SIMPLIFIED:
-        return _check_simplified(quality, mean.loss_ppm or lost_ppm, spare_milli)
-    loss_ppm = max(mean.loss_ppm, lost_ppm)
-    most_milli = (
-        best_possible_mos_milli(quality, mean, loss_ppm, delay_us_max, one_way_us=quality.one_way_us or 0) + spare_milli
-    )
-    if mean.mos_milli > most_milli:
-        return _mos_violation("mean", mean, loss_ppm, most_milli)
-    for name, reading in (("worst", quality.worst), ("best", quality.best)):
-        if reading is not None:
-            own_milli = best_possible_mos_milli(quality, reading, reading.loss_ppm, delay_us_max) + spare_milli
-            if reading.mos_milli > own_milli:
-                return _mos_violation(name, reading, reading.loss_ppm, own_milli)
-    if quality.method in _REPORTED and quality.r_milli is not None:
-        mos_milli = mos_of_r(quality.r_milli, AudioBand(quality.band))
-        if mos_milli > most_milli:
-            return _r_violation(quality.r_milli, mos_milli, most_milli)
-    if quality.method in _RTPENGINE:
-        return _check_mean(quality, parameters["mean_spare_milli"])
-    return None
+
+    def _check_reading(
+        self, quality: Quality, name: str, reading: Reading | None, spare_milli: int
+    ) -> Violation | None:
+        if reading is None:
+            return None
+        most_milli = best_possible_mos_milli(quality, reading, reading.loss_ppm, self.delay_us_max) + spare_milli
+        return _mos_violation(name, reading, reading.loss_ppm, most_milli) if reading.mos_milli > most_milli else None
 
 
 def _check_simplified(quality: Quality, loss_ppm: int, spare_milli: int) -> Violation | None:
@@ -142,9 +161,9 @@ def _check_mean(quality: Quality, spare_milli: int) -> Violation | None:
     worst = quality.worst
     if worst is None or worst.mos_milli <= rtpengine10_mos.MOS_MILLI_MIN:
         return None
-    if quality.method == QualityMethod.RTPENGINE_10:
+    if quality.method == _RTPENGINE_10:
         most_milli = rtpengine10_mos.mos_milli(mean.rtt_us, mean.jitter_us, mean.loss_ppm)
-    elif quality.band != AudioBand.FULLBAND:
+    elif quality.band != _FULLBAND:
         most_milli = rtpengine13_mos.mos_milli(mean.rtt_us, mean.jitter_us, 0)
     else:
         return None

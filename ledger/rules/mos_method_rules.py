@@ -26,31 +26,10 @@ NAME: Final = "voice-quality"
 WHOLE_R_MILLI: Final = 1_000
 """FreeSWITCH reports R as whole numbers."""
 
-MethodCheck = Callable[[CallRecord, Quality], Violation | None]
-"""Checks a record by the rules for its method of voice quality; called after the rules for all methods."""
-
-
-def compile_method_checks(parameters: Mapping[str, int]) -> dict[QualityMethod, MethodCheck]:
-    """Return, for each method of voice quality, the function that checks records with this method.
-
-    parameters: the parameters of the rule module, by name.
-    """
-    loss_slack_ppm = parameters["loss_slack_ppm"]
-
-    def check_loss(_record: CallRecord, quality: Quality) -> Violation | None:
-        return _check_loss(quality, loss_slack_ppm)
-
-    return {
-        **{model.method: _compile_emodel(model) for model in EMODELS},
-        QualityMethod.RTPENGINE_10: _compile_rtpengine(
-            parameters, rtpengine10_mos.mos_milli, rtpengine10_mos.MOS_MILLI_MAX
-        ),
-        QualityMethod.RTPENGINE_13: _compile_rtpengine_13(parameters),
-        QualityMethod.FREESWITCH: _compile_freeswitch(parameters),
-        QualityMethod.RFC3611: check_loss,
-        QualityMethod.MEASURED: check_loss,
-        QualityMethod.SIMPLIFIED: check_loss,
-    }
+_FULLBAND: Final = AudioBand.FULLBAND
+_FREESWITCH: Final = QualityMethod.FREESWITCH
+_RTPENGINE_10: Final = QualityMethod.RTPENGINE_10
+_RTPENGINE_13: Final = QualityMethod.RTPENGINE_13
 
 
 class Emodel(NamedTuple):
@@ -94,96 +73,51 @@ EMODELS: Final = (
 """The E-models, which rate a call if its platform reported counters and delay but no MOS."""
 
 
-def _compile_emodel(model: Emodel) -> MethodCheck:
-    """Return the check of an E-model: R and MOS must be exactly its results for codec, delay and counters."""
-    impairment_of = model.impairments.get
-    rate = model.rate
-    band = model.band
-    ceilings_milli = model.ceilings_milli
+class MethodRules:
+    """The rules on each method with the parameters of one chain."""
 
-    def check(record: CallRecord, quality: Quality) -> Violation | None:
-        impairment = impairment_of(record.codec)
-        one_way_us = quality.one_way_us
-        expected = quality.packets_expected
-        if impairment is None or quality.band != band or one_way_us is None or not expected:
-            return _unratable_violation(record, quality, model)
-        lost = quality.packets_lost
-        if expected != record.packets_received + lost and (lost or expected > record.packets_received):
-            return _expected_violation(quality, record.packets_received)
-        rating = rate(
-            impairment[0],
-            impairment[1],
-            lost=lost,
-            expected=expected,
-            loss_events=quality.loss_events,
-            one_way_us=one_way_us,
-        )
-        if rating is None:
-            return _unratable_violation(record, quality, model)
-        mean = quality.mean
-        if quality.r_milli != rating[0] or mean.mos_milli != rating[1]:
-            return _rating_violation(quality, rating, model)
-        if lost and mean.loss_ppm != divide_half_up(1_000_000 * lost, expected):
-            return mean_loss_violation(quality, 0)
-        best = quality.best
-        if best is not None and best.mos_milli > ceilings_milli[record.codec]:
-            return mos_violation(quality, best.mos_milli, ceilings_milli[record.codec], f"{model.name} for this codec")
-        return None
+    def __init__(self, parameters: Mapping[str, int]) -> None:
+        self.loss_slack_ppm = parameters["loss_slack_ppm"]
+        self.rtpengine_step_milli = parameters["rtpengine_step_milli"]
+        self.rtpengine_slack_milli = parameters["mos_of_r_slack_milli"]
+        self.freeswitch_slack_milli = parameters["freeswitch_slack_milli"]
+        self.emodel_rules_of = {model.method: _EmodelRules(model) for model in EMODELS}
 
-    return check
+    def check(self, record: CallRecord, quality: Quality) -> Violation | None:
+        """Check a record by the rules for its method of voice quality; called after the rules for all methods."""
+        method = quality.method
+        if method in (_RTPENGINE_10, _RTPENGINE_13):
+            return self._check_rtpengine(record, quality)
+        if method == _FREESWITCH:
+            return self._check_freeswitch(record, quality)
+        emodel_rules = self.emodel_rules_of.get(method)
+        if emodel_rules is not None:
+            return emodel_rules.check(record, quality)
+        return _check_loss(quality, self.loss_slack_ppm)
 
-
-_Formula = Callable[[int, int, int], int]
-"""Returns the MOS, in thousandths, for a round trip and jitter in microseconds, and a packet loss in ppm."""
-
-
-def _compile_rtpengine(parameters: Mapping[str, int], recompute: _Formula, ceiling_milli: int) -> MethodCheck:
-    """Return the check of one formula of rtpengine: the worst and the best MOS must follow from their inputs."""
-    step_milli = parameters["rtpengine_step_milli"]
-    r_slack_milli = parameters["mos_of_r_slack_milli"]
-
-    def check(record: CallRecord, quality: Quality) -> Violation | None:
-        mean = quality.mean
+    def _check_rtpengine(self, record: CallRecord, quality: Quality) -> Violation | None:
+        """Check that the worst and the best MOS follow from their inputs."""
+        step_milli = self.rtpengine_step_milli
         worst = quality.worst
         best = quality.best
-        top_milli = mean.mos_milli if best is None else best.mos_milli
+        top_milli = quality.mean.mos_milli if best is None else best.mos_milli
+        ceiling_milli = _rtpengine_mos_milli_max(quality)
         if top_milli > ceiling_milli:
             return mos_violation(quality, top_milli, ceiling_milli, f"the {_name_of(quality)} formula")
         if worst is not None:
-            mos_milli = recompute(worst.rtt_us, worst.jitter_us, worst.loss_ppm)
+            mos_milli = _rtpengine_mos_milli(quality, worst)
             if not -step_milli <= worst.mos_milli - mos_milli <= step_milli:
                 return _reading_violation(quality, "worst", worst, mos_milli, step_milli)
-        # With a single report, the best reading equals the worst, which was checked above.
-        if best is not None and best != worst:
-            mos_milli = recompute(best.rtt_us, best.jitter_us, best.loss_ppm)
+        if best is not None:
+            mos_milli = _rtpengine_mos_milli(quality, best)
             if not -step_milli <= best.mos_milli - mos_milli <= step_milli:
                 return _reading_violation(quality, "best", best, mos_milli, step_milli)
-        if quality.r_milli is not None and not _is_mos_of_r(quality, r_slack_milli):
-            return _mos_of_r_violation(quality, r_slack_milli)
+        if not _is_mos_of_r(quality, self.rtpengine_slack_milli):
+            return _mos_of_r_violation(quality, self.rtpengine_slack_milli)
         return _check_received(record, quality)
 
-    return check
-
-
-def _compile_rtpengine_13(parameters: Mapping[str, int]) -> MethodCheck:
-    """Return the check of rtpengine 13, which rates codecs with a 48 kHz clock by a formula of their own."""
-    check_other = _compile_rtpengine(parameters, rtpengine13_mos.mos_milli, rtpengine13_mos.MOS_MILLI_MAX)
-    check_fullband = _compile_rtpengine(
-        parameters, partial(rtpengine13_mos.mos_milli, fullband=True), rtpengine13_mos.FULLBAND_MOS_MILLI_MAX
-    )
-
-    def check(record: CallRecord, quality: Quality) -> Violation | None:
-        return (check_fullband if quality.band == AudioBand.FULLBAND else check_other)(record, quality)
-
-    return check
-
-
-def _compile_freeswitch(parameters: Mapping[str, int]) -> MethodCheck:
-    """Return the check of FreeSWITCH: R must be a whole number that follows from the flaw counter, and MOS from R."""
-    loss_slack_ppm = parameters["loss_slack_ppm"]
-    r_slack_milli = parameters["freeswitch_slack_milli"]
-
-    def check(record: CallRecord, quality: Quality) -> Violation | None:
+    def _check_freeswitch(self, record: CallRecord, quality: Quality) -> Violation | None:
+        """Check that R is a whole number, and that the MOS follows from it."""
         r_milli = quality.r_milli
         best = quality.mean if quality.best is None else quality.best
         if best.mos_milli > freeswitch_mos.MOS_MILLI_MAX:
@@ -193,11 +127,56 @@ def _compile_freeswitch(parameters: Mapping[str, int]) -> MethodCheck:
                 return r_violation(quality, emodel.R_MILLI_MAX, "FreeSWITCH's scale")
             if r_milli % WHOLE_R_MILLI:
                 return _r_step_violation(r_milli)
-            if not _is_mos_of_r(quality, r_slack_milli):
-                return _mos_of_r_violation(quality, r_slack_milli)
-        return _check_loss(quality, loss_slack_ppm) or _check_received(record, quality)
+            if not _is_mos_of_r(quality, self.freeswitch_slack_milli):
+                return _mos_of_r_violation(quality, self.freeswitch_slack_milli)
+        return _check_loss(quality, self.loss_slack_ppm) or _check_received(record, quality)
 
-    return check
+
+class _EmodelRules:
+    """The rules of an E-model: R and MOS must be exactly its results for codec, delay and counters."""
+
+    def __init__(self, model: Emodel) -> None:
+        self.model = model
+        self.band = model.band
+        self.rate = model.rate
+        self.impairments = dict(model.impairments)
+
+    def check(self, record: CallRecord, quality: Quality) -> Violation | None:
+        model = self.model
+        impairment = self.impairments.get(record.codec)
+        one_way_us = quality.one_way_us
+        expected = quality.packets_expected
+        if impairment is None or quality.band != self.band or one_way_us is None or not expected:
+            return _unratable_violation(record, quality, model)
+        lost = quality.packets_lost
+        if expected != record.packets_received + lost and (lost or expected > record.packets_received):
+            return _expected_violation(quality, record.packets_received)
+        rating = self.rate(impairment[0], impairment[1], lost, expected, quality.loss_events, one_way_us)
+        if rating is None:
+            return _unratable_violation(record, quality, model)
+        mean = quality.mean
+        if quality.r_milli != rating[0] or mean.mos_milli != rating[1]:
+            return _rating_violation(quality, rating, model)
+        if lost and mean.loss_ppm != divide_half_up(1_000_000 * lost, expected):
+            return mean_loss_violation(quality, 0)
+        best = quality.best
+        if best is not None and best.mos_milli > (ceiling_milli := model.ceilings_milli[record.codec]):
+            return mos_violation(quality, best.mos_milli, ceiling_milli, f"{model.name} for this codec")
+        return None
+
+
+def _rtpengine_mos_milli(quality: Quality, reading: Reading) -> int:
+    """Return the MOS for the inputs of a reading. rtpengine 13 has a formula of its own for a 48 kHz clock."""
+    if quality.method == _RTPENGINE_10:
+        return rtpengine10_mos.mos_milli(reading.rtt_us, reading.jitter_us, reading.loss_ppm)
+    is_fullband = quality.band == _FULLBAND
+    return rtpengine13_mos.mos_milli(reading.rtt_us, reading.jitter_us, reading.loss_ppm, fullband=is_fullband)
+
+
+def _rtpengine_mos_milli_max(quality: Quality) -> int:
+    if quality.method == _RTPENGINE_10:
+        return rtpengine10_mos.MOS_MILLI_MAX
+    return rtpengine13_mos.FULLBAND_MOS_MILLI_MAX if quality.band == _FULLBAND else rtpengine13_mos.MOS_MILLI_MAX
 
 
 def _is_mos_of_r(quality: Quality, slack_milli: int) -> bool:

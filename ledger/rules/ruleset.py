@@ -18,14 +18,14 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from ledger.cdr import CallRecord, record_type_of_json
-from ledger.codec import encode
+from ledger.codec import VERSION_MAX, encode
+from ledger.compiled import SOURCES, load_compiled, why_uncompiled
 from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import RulePin, RuleSetPin, TablePin, rule_set_id_of
 from ledger.models.tables import BASES, NO_BASIS, TABLES, verify_tables
 from ledger.readable_json import from_readable
 from ledger.rules import call_shape, energy, levels, limits, streaming, voice_quality
 from ledger.rules.base import Check, RuleContext, RuleModule, Violation
-from ledger.rules.record_checks_in_c import accepts_record, compile_rules_for_c
 from ledger.rules.written_rule_compiler import compile_flagging_rules, compile_written_rule
 from ledger.state_entries import RuleEffect, WrittenRule
 
@@ -101,7 +101,8 @@ class RuleSet:
         rule_set_id: 32 bytes, as in every header.
         version: protocol version of the chain.
         written_flags: returns the names of the written rules that flag a record.
-        plan: the same rules, compiled for the C module ``ledger._records``; None if that cannot apply them.
+        view_checks: the same checks for the views of ``ledger.compiled``; None if there is no usable build, or a
+            parameter is too large for it.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class RuleSet:
         pinned = {table.table_id for table in pin.tables}
         self._modules: list[RuleModule] = []
         self._checks: list[Check] = []
-        parameters: dict[tuple[str, int], Mapping[str, int]] = {}
+        view_checks: list[Check | None] = []
         for rule_pin in pin.modules:
             module = _find_module(rule_pin)
             for table_id in module.tables:
@@ -132,11 +133,14 @@ class RuleSet:
                         expected=table_id,
                     )
             self._modules.append(module)
-            parameters[module.name, module.version] = _merge_parameters(module, rule_pin)
-            self._checks.append(module.compile_check(parameters[module.name, module.version], context))
-        refusals = [rule for rule in written if rule.verdict is RuleEffect.REFUSE]
-        self._checks += map(compile_written_rule, refusals)
-        self.plan = compile_rules_for_c(parameters, carbon_tables, version=version, refusals=refusals)
+            parameters = _merge_parameters(module, rule_pin)
+            self._checks.append(module.compile_check(parameters, context))
+            # Streaming sessions have no views.
+            if module is not streaming.MODULE:
+                view_checks.append(_compile_for_views(module, parameters, context))
+        refusals = [compile_written_rule(rule) for rule in written if rule.verdict is RuleEffect.REFUSE]
+        self._checks += refusals
+        self.view_checks = None if why_uncompiled() or None in view_checks else [*view_checks, *refusals]
 
     def check_record(self, record: CallRecord) -> Violation | None:
         """Return the first violation of a record in the order of the modules, or None if it is valid."""
@@ -162,6 +166,29 @@ class RuleSet:
         return sum(run_vectors(module) for module in self._modules)
 
 
+def _compile_for_views(module: RuleModule, parameters: Mapping[str, int], context: RuleContext) -> Check | None:
+    """Return a module's check from its compiled copy, or its own if it has none; None after an overflow."""
+    name = module.compile_check.__module__.rpartition(".")[2]
+    copy = load_compiled(name) if name in SOURCES else None
+    if copy is not None and (copy.MODULE.name, copy.MODULE.version) == (module.name, module.version):
+        module = copy.MODULE
+    try:
+        return module.compile_check(parameters, context)
+    except OverflowError:
+        return None
+
+
+def _is_accepted_as_view(check: Check | None, record: CallRecord) -> bool:
+    """Return whether a result of ``_compile_for_views`` finds a record valid."""
+    views = load_compiled("views")
+    if views is None or check is None:
+        return False
+    try:
+        return check(views.read_views([encode(record)], VERSION_MAX)) is None
+    except views.Unreadable, OverflowError:
+        return False
+
+
 def run_vectors(module: RuleModule) -> int:
     """Run the conformance vectors (test cases) of ``module`` with its default parameters, and return their number.
 
@@ -174,15 +201,13 @@ def run_vectors(module: RuleModule) -> int:
         raise ConfigError(
             "the rule module's test cases are damaged", where=where, actual=error, hint=_INSTALL_HINT
         ) from error
-    check = module.compile_check(module.defaults, RuleContext(frozenset(vectors.carbon_tables)))
-    # The C module needs call-shape, so that is compiled in too. A case that the C module accepts must be valid; the
-    # others are judged by the Python check alone.
-    natively = {(one.name, one.version): one.defaults for one in (call_shape.MODULE, module)}
-    plan = compile_rules_for_c(natively, vectors.carbon_tables, version=module.since)
+    context = RuleContext(frozenset(vectors.carbon_tables))
+    check = module.compile_check(module.defaults, context)
+    view_check = _compile_for_views(module, module.defaults, context)
     for case, record in zip(vectors.cases, records, strict=True):
         violation = check([record])
         actual = None if violation is None else violation.rule
-        if actual is not None and plan is not None and accepts_record(plan, encode(record)):
+        if actual is not None and _is_accepted_as_view(view_check, record):
             actual = None
         if actual != case.expected:
             raise ConfigError(

@@ -12,19 +12,24 @@ from typing import Final
 
 from ledger.cdr import AudioBand, CallRecord, Observer, Quality
 from ledger.models import freeswitch_mos, mos_scales, rtpengine10_mos
-from ledger.rules.base import Check, RuleContext, RuleModule, Violation
+from ledger.rules import mos_method_rules
+from ledger.rules.base import RuleContext, RuleModule, Violation
 from ledger.rules.figure_formatting import format_milli
-from ledger.rules.mos_method_rules import NAME, compile_method_checks, mean_loss_violation, mos_violation, r_violation
+from ledger.rules.mos_method_rules import NAME, mean_loss_violation, mos_violation, r_violation
+
+_ONE_OBSERVER: Final = frozenset({Observer.CALLER, Observer.CALLEE})
 
 
-def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
-    mos_max_of = dict(mos_scales.MOS_MILLI_MAX)
-    r_max_of = dict(mos_scales.R_MILLI_MAX)
-    reading_slack_ms = parameters["reading_slack_ms"]
-    method_check_of = compile_method_checks(parameters)
-    one_observer = frozenset({Observer.CALLER, Observer.CALLEE})
+class _Rules:
+    """The rules with the parameters of one chain."""
 
-    def check(records: Iterable[CallRecord]) -> Violation | None:
+    def __init__(self, parameters: Mapping[str, int], _context: RuleContext) -> None:
+        self.mos_max_of = dict(mos_scales.MOS_MILLI_MAX)
+        self.r_max_of = dict(mos_scales.R_MILLI_MAX)
+        self.reading_slack_ms = parameters["reading_slack_ms"]
+        self.method_rules = mos_method_rules.MethodRules(parameters)
+
+    def check(self, records: Iterable[CallRecord]) -> Violation | None:
         for record in records:
             quality = record.quality
             if quality is None:
@@ -37,19 +42,19 @@ def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
             if best_milli < mean_milli or (worst is not None and worst.mos_milli > mean_milli):
                 return _order_violation(quality)
             band = quality.band
-            if best_milli > mos_max_of[band]:
-                return mos_violation(quality, best_milli, mos_max_of[band], _scale_of(band))
+            if best_milli > self.mos_max_of[band]:
+                return mos_violation(quality, best_milli, self.mos_max_of[band], _scale_of(band))
             r_milli = quality.r_milli
-            if r_milli is not None and r_milli > r_max_of[band]:
-                return r_violation(quality, r_max_of[band], _scale_of(band))
+            if r_milli is not None and r_milli > self.r_max_of[band]:
+                return r_violation(quality, self.r_max_of[band], _scale_of(band))
             duration_ms = record.end_ms - record.setup_ms
             most = duration_ms // 1000 + 1
             if quality.samples > most:
-                if quality.observer not in one_observer:
+                if quality.observer not in _ONE_OBSERVER:
                     most *= 2
                 if quality.samples > most:
                     return _samples_violation(quality, most, duration_ms)
-            last_ms = duration_ms + reading_slack_ms
+            last_ms = duration_ms + self.reading_slack_ms
             if (
                 mean.at_ms
                 or (worst is not None and worst.at_ms > last_ms)
@@ -61,12 +66,10 @@ def _compile(parameters: Mapping[str, int], _context: RuleContext) -> Check:
                 violation = _check_counters(quality, lost, quality.packets_expected)
                 if violation is not None:
                     return violation
-            violation = method_check_of[quality.method](record, quality)
+            violation = self.method_rules.check(record, quality)
             if violation is not None:
                 return violation
         return None
-
-    return check
 
 
 def _scale_of(band: AudioBand) -> str:
@@ -255,7 +258,7 @@ MODULE: Final = RuleModule(
             ),
         }
     ),
-    compile_check=_compile,
+    compile_check=lambda parameters, context: _Rules(parameters, context).check,
     since=1,
 )
 """These rules as a module that a chain can use."""

@@ -16,10 +16,11 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from ledger.block import EMPTY_TOTALS, MosTotal, Totals, is_void, totals_of
+from ledger.block import EMPTY_TOTALS, MosTotal, Totals, is_void
 from ledger.cdr import read_records, record_keys_of_calls
+from ledger.record_summary import EDGE_MS, totals_of
 from ledger.state.record_index import RecordsOnBranch
-from ledger.state.validation import EDGE_MS, CheckedTransaction
+from ledger.state.validation import CheckedTransaction
 from ledger.util.time_units import MINUTE_MS
 
 ReadItems = Callable[[bytes], Sequence[bytes]]

@@ -13,9 +13,9 @@ import msgspec
 
 from ledger.cdr import CallRecord
 from ledger.codec import Version, Wire
+from ledger.compiled import why_uncompiled
 from ledger.errors import ConfigError, ProgramTooOld
 from ledger.genesis import VERSION_NEWEST, RuleSetPin
-from ledger.rules.record_checks_in_c import compile_rules_for_c
 from ledger.rules.ruleset import RuleSet
 from ledger.state.state import State
 from ledger.state_entries import WrittenRules
@@ -52,7 +52,7 @@ class NoRules:
 
     def __init__(self, version: int) -> None:
         self.version = version
-        self.plan = compile_rules_for_c({}, (), version=version)
+        self.view_checks = None if why_uncompiled() else ()
 
     def check_record(self, _record: CallRecord) -> None:
         """Return None, because every record passes."""

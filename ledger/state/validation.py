@@ -9,33 +9,26 @@ Source: docs/spec/protocol.md, "Transaction".
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator, Sequence
-from functools import lru_cache, partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import Protocol
 
 import msgspec
 
 from ledger import merkle
-from ledger.block import EMPTY_TOTALS, MosTotal, Totals, TxId, sum_totals, totals_of
-from ledger.cdr import RECORD_BYTES_MAX, CallRecord, read_records, record_key_prefix, record_keys_of_calls
+from ledger.block import EMPTY_TOTALS, Totals, TxId
+from ledger.cdr import RECORD_BYTES_MAX, CallRecord, read_records
 from ledger.codec import Wire, decode
-from ledger.crypto import is_valid_signature, key_id_of, tagged_hash
-from ledger.emergency_priority import are_all_emergency
+from ledger.compiled import load_compiled
+from ledger.crypto import is_valid_signature, key_id_of
 from ledger.errors import (
     BadSignature,
     EncodingError,
     FieldError,
     InvalidTransaction,
-    LedgerError,
     RuleViolation,
     UnusableTransaction,
 )
+from ledger.record_summary import RecordSummary, summarise
 from ledger.rules.base import Violation
-from ledger.rules.record_checks_in_c import (
-    check_records_in_c,
-    check_short_transactions,
-    split_transaction,
-    start_record_check,
-)
 from ledger.state.protocol_versions import LATER_PROTOCOL_HINT, is_in_use, read_payload, role_of, shorten_payload
 from ledger.state.state import State
 from ledger.state_entries import KeyEntry
@@ -45,20 +38,11 @@ from ledger.transaction import (
     Envelope,
     Kind,
     Transaction,
-    read_envelopes,
     tx_id_of,
 )
-from ledger.util.time_units import MINUTE_MS
-
-if TYPE_CHECKING:
-    from ledger import _records
-
-EDGE_MS = 5_000
-"""A second record of a call may differ this much in its setup time and still be found as a duplicate."""
-
 
 CHUNK_RECORDS = 50
-"""Records that Python checks in one step. For the costliest streaming sessions, that takes about 15 ms."""
+"""Records that the uncompiled rules check in one step. For the costliest streaming sessions, that takes about 15 ms."""
 
 
 KeyOf = Callable[[bytes], KeyEntry | None]
@@ -78,7 +62,7 @@ class Rules(Protocol):
     def are_all_valid(self, records: Sequence[CallRecord]) -> bool:
         """Return whether all records are valid."""
 
-    # A rule set that ``ledger.rules.record_checks_in_c`` can apply also has a ``plan`` attribute.
+    # A rule set that can check the views of ``ledger.compiled`` also has the attribute ``view_checks``.
 
 
 class RecordKeysOfMinute(msgspec.Struct, frozen=True, gc=False):
@@ -171,19 +155,8 @@ def check_in_steps(
     key_of: KeyOf,
     rules: Rules,
     is_valid: Callable[[bytes, bytes, bytes], bool] = is_valid_signature,
-    running: RunningCheck | None = None,
 ) -> CheckSteps:
-    """Check a transaction as ``check_transaction`` does, with pauses in which a node can do other work.
-
-    running: the result of ``begin_check``, if that was called.
-    """
-    usual = (
-        check_without_signature(raw, chain_id=chain_id, key_of=key_of, rules=rules)
-        if running is None
-        else running.finish()
-    )
-    if usual is not None:
-        return usual.verified(is_valid)
+    """Check a transaction as ``check_transaction`` does, with pauses in which a node can do other work."""
     # [REJECT] The transaction does not exceed the size limit
     if len(raw) > TRANSACTION_BYTES_MAX:
         raise FieldError(
@@ -203,7 +176,7 @@ def check_in_steps(
         raise wrong_key_error(envelope)
     # [REJECT] The transaction is signed by that key
     if key_id_of(key.public_key) != envelope.key_id or not is_valid(key.public_key, tx_id, transaction.signature):
-        raise _bad_signature(transaction.signature)
+        raise BadSignature("invalid signature", where="signature", actual=transaction.signature)
     if envelope.kind is not Kind.RECORDS:
         payload = read_payload(envelope.kind, transaction.items, chain_id, is_valid, version=rules.version)
         created = envelope.created_ms
@@ -223,176 +196,54 @@ def check_in_steps(
     return (yield from _check_transaction_of_records(envelope, tx_id, len(raw), transaction.items, rules))
 
 
-class UnverifiedTransaction(NamedTuple):
-    """A transaction that passed all other checks, but whose signature was not verified yet."""
-
-    tx: CheckedTransaction
-    public_key: bytes
-    signature: bytes
-
-    def verified(self, is_valid: Callable[[bytes, bytes, bytes], bool] = is_valid_signature) -> CheckedTransaction:
-        """Verify the signature, and return the transaction. Raises BadSignature."""
-        if not is_valid(self.public_key, self.tx.tx_id, self.signature):
-            raise _bad_signature(self.signature)
-        return self.tx
-
-
-def check_without_signature(
-    raw: bytes, *, chain_id: bytes, key_of: KeyOf, rules: Rules
-) -> UnverifiedTransaction | None:
-    """Check a transaction of call records with the C module, except for its signature.
-
-    Returns None if the transaction is invalid, or if the C module cannot check it. Then ``check_transaction`` has to
-    check it, which takes several times as long.
-    """
-    begun = begin_check(raw, chain_id=chain_id, key_of=key_of, rules=rules, in_thread=False)
-    return None if begun is None else begun.finish()
-
-
-class RunningCheck(NamedTuple):
-    """The check of a transaction that was started and may still run in a worker thread; ``finish`` waits for it."""
-
-    rules: Rules
-    envelope: Envelope
-    tx_id: TxId
-    size: int
-    public_key: bytes
-    signature: bytes
-    summary: Callable[[], _records.Summary | None]
-
-    def finish(self) -> UnverifiedTransaction | None:
-        """Wait for the worker, and return the result of ``check_without_signature``."""
-        found = self.summary()
-        if found is None:
-            return None
-        tx = _make_checked_transaction(self.envelope, self.tx_id, self.size, self.rules, found)
-        return UnverifiedTransaction(tx, self.public_key, self.signature)
-
-
-def _make_checked_transaction(
-    envelope: Envelope, tx_id: TxId, size: int, rules: Rules, summary: _records.Summary
-) -> CheckedTransaction:
-    sums, mos, minutes, has_repeats, first_end_ms, last_end_ms, is_urgent = summary
-    return CheckedTransaction(
-        tx_id=tx_id,
-        envelope=envelope,
-        size=size,
-        totals=Totals(envelope.item_count, 0, *sums, [MosTotal(*one) for one in mos]),
-        minutes=tuple([RecordKeysOfMinute(*one) for one in minutes]),
-        has_repeats=has_repeats,
-        first_end_ms=first_end_ms,
-        last_end_ms=last_end_ms,
-        rule_set=rules.rule_set_id,
-        version=rules.version,
-        is_urgent=is_urgent,
-    )
-
-
-def begin_check(
-    raw: bytes, *, chain_id: bytes, key_of: KeyOf, rules: Rules, in_thread: bool = True
-) -> RunningCheck | None:
-    """Start to check a transaction like ``check_without_signature``.
-
-    Returns None if the transaction is clearly invalid, or if the C module cannot check it. Then ``check_transaction``
-    has to check it.
-    in_thread: check the records in a worker thread.
-    """
-    plan = getattr(rules, "plan", None)
-    if plan is None or len(raw) > TRANSACTION_BYTES_MAX:
-        return None
-    opened = split_transaction(raw)
-    if opened is None:
-        return None
-    encoded, signature, begin, count = opened
-    (envelope,) = read_envelopes([encoded])
-    public_key = _signer_of(envelope, count, chain_id=chain_id, key_of=key_of, rules=rules)
-    if envelope is None or public_key is None:
-        return None
-    look = start_record_check if in_thread else partial(partial, check_records_in_c)
-    summary = look(plan, raw, begin, count, root=envelope.items_root, key_prefix=record_key_prefix(envelope.member_id))
-    return RunningCheck(
-        rules=rules,
-        envelope=envelope,
-        tx_id=TxId(tagged_hash("tx", encoded)),
-        size=len(raw),
-        public_key=public_key,
-        signature=signature,
-        summary=summary,
-    )
-
-
-def check_together(
-    raws: Sequence[bytes], *, chain_id: bytes, key_of: KeyOf, rules: Rules
-) -> list[CheckedTransaction | None]:
-    """Check several short transactions, and return the summary of each valid one.
-
-    None stands for a transaction that is invalid, or that the C module cannot check. Then ``check_transaction`` has to
-    check it.
-    """
-    results: list[CheckedTransaction | None] = [None] * len(raws)
-    plan = getattr(rules, "plan", None)
-    looked = [] if plan is None else check_short_transactions(plan, [*raws])
-    found = [(index, one) for index, one in enumerate(looked) if one is not None]
-    for (index, one), envelope in zip(found, read_envelopes([one[0] for _, one in found]), strict=True):
-        _, signature, tx_id, count, summary = one
-        public_key = _signer_of(envelope, count, chain_id=chain_id, key_of=key_of, rules=rules)
-        if envelope is not None and public_key is not None and is_valid_signature(public_key, tx_id, signature):
-            results[index] = _make_checked_transaction(envelope, TxId(tx_id), len(raws[index]), rules, summary)
-    return results
-
-
-def _signer_of(envelope: Envelope | None, count: int, *, chain_id: bytes, key_of: KeyOf, rules: Rules) -> bytes | None:
-    """Return the public key that must have signed a transaction of ``count`` records.
-
-    None if the envelope is invalid or of another kind, or its key may not sign records of this member.
-    """
-    if envelope is None:
-        return None
-    try:
-        check_envelope_fields(envelope, count, chain_id=chain_id, version=rules.version)
-    except LedgerError:
-        return None
-    key = key_of(envelope.key_id)
-    if (
-        envelope.kind is not Kind.RECORDS
-        or key is None
-        or not _may_sign_records(key, envelope.key_id, envelope.member_id)
-    ):
-        return None
-    return key.public_key
-
-
 def _check_transaction_of_records(
     envelope: Envelope, tx_id: TxId, size: int, items: Sequence[bytes], rules: Rules
 ) -> CheckSteps:
     """Check the records of a transaction, and return its summary. Raises as ``check_records`` does."""
-    totals = []
-    keys: list[bytes] = []
-    groups: _Groups = {}
-    ends_ms: list[int] = []
-    is_urgent = False
-    for records in _valid_record_chunks(items, rules):
-        chunk_keys = record_keys(envelope.member_id, records)
-        _group_by_minute(groups, chunk_keys, records)
-        keys += chunk_keys
-        totals.append(totals_of(records))
-        ends_ms += [record.end_ms for record in records]
-        is_urgent = len(items) == len(records) and are_all_emergency(records)
-        if len(keys) < len(items):
-            yield
+    summary = summarise_if_valid(envelope.member_id, items, rules)
+    if summary is None:
+        records: list[CallRecord] = []
+        for chunk in _valid_record_chunks(items, rules):
+            records += chunk
+            if len(records) < len(items):
+                yield
+        summary = summarise(envelope.member_id, records)
+    minutes = [
+        RecordKeysOfMinute(minute, frozenset(keys), frozenset(near_previous), frozenset(near_next))
+        for minute, (keys, near_previous, near_next) in sorted(summary.keys_by_minute.items())
+    ]
     return CheckedTransaction(
         tx_id=tx_id,
         envelope=envelope,
         size=size,
-        totals=sum_totals(totals),
-        minutes=tuple(RecordKeysOfMinute(minute, *map(frozenset, group)) for minute, group in sorted(groups.items())),
-        has_repeats=len(set(keys)) != len(keys),
-        first_end_ms=min(ends_ms),
-        last_end_ms=max(ends_ms),
+        totals=summary.totals,
+        minutes=tuple(minutes),
+        has_repeats=summary.has_repeats,
+        first_end_ms=summary.first_end_ms,
+        last_end_ms=summary.last_end_ms,
         rule_set=rules.rule_set_id,
         version=rules.version,
-        is_urgent=is_urgent,
+        is_urgent=summary.is_urgent,
     )
+
+
+def summarise_if_valid(member_id: str, items: Sequence[bytes], rules: Rules) -> RecordSummary | None:
+    """Return the summary of encoded records if the compiled rules find them valid; this takes at most 3 ms.
+
+    None says nothing about the records: the uncompiled rules then have to check them.
+    """
+    checks = getattr(rules, "view_checks", None)
+    if checks is None:
+        return None
+    try:
+        views = load_compiled("views").read_views(items, rules.version)
+        for check in checks:
+            if check(views) is not None:
+                return None
+        summary: RecordSummary = load_compiled("record_summary").summarise(member_id, views)
+    except Exception:  # noqa: BLE001 - after an overflow or any other error, the uncompiled rules decide
+        return None
+    return summary
 
 
 def _valid_record_chunks(items: Sequence[bytes], rules: Rules) -> Iterator[list[CallRecord]]:
@@ -409,19 +260,8 @@ def _valid_record_chunks(items: Sequence[bytes], rules: Rules) -> Iterator[list[
         yield records
 
 
-@lru_cache(maxsize=4096)
-def _may_sign_records(key: KeyEntry, key_id: bytes, member_id: str) -> bool:
-    """Return whether ``key`` has the id ``key_id``, and may sign transactions with records of ``member_id``."""
-    role = role_of(Kind.RECORDS)
-    return key.member_id == member_id and bool(key.roles & role) and key_id_of(key.public_key) == key_id
-
-
 def _may_sign(key: KeyEntry, envelope: Envelope) -> bool:
     return key.member_id == envelope.member_id and bool(key.roles & role_of(envelope.kind))
-
-
-def _bad_signature(signature: bytes) -> BadSignature:
-    return BadSignature("invalid signature", where="signature", actual=signature)
 
 
 def check_envelope(transaction: Transaction, *, chain_id: bytes, version: int) -> None:
@@ -496,29 +336,6 @@ def check_records(items: Sequence[bytes], rules: Rules, *, valid_count: int = 0)
                 actual=violation.value,
             )
     return records
-
-
-def record_keys(member_id: str, records: Sequence[CallRecord]) -> list[bytes]:
-    """Return the record key of each record of one member."""
-    return record_keys_of_calls(member_id, [(record.call_commitment, record.leg) for record in records])
-
-
-_Groups = dict[int, tuple[list[bytes], list[bytes], list[bytes]]]
-"""For each setup minute: all record keys, those near the minute before, and those near the minute after."""
-
-
-def _group_by_minute(groups: _Groups, keys: Sequence[bytes], records: Sequence[CallRecord]) -> None:
-    """Add the record keys of records to the groups of the minutes in which their calls were set up."""
-    for key, record in zip(keys, records, strict=True):
-        setup_ms = record.setup_ms
-        minute = setup_ms // MINUTE_MS
-        group = groups[minute] if minute in groups else groups.setdefault(minute, ([], [], []))
-        group[0].append(key)
-        offset_ms = setup_ms % MINUTE_MS
-        if offset_ms < EDGE_MS and minute:
-            group[1].append(key)
-        elif offset_ms >= MINUTE_MS - EDGE_MS:
-            group[2].append(key)
 
 
 def wrong_key_error(envelope: Envelope) -> UnusableTransaction:

@@ -123,6 +123,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     is_backlogged: bool = False
     disk_sync_ms: int = 0
     slow_votes: SlowVotes | None = None
+    why_uncompiled: str = ""
     call_impairments: tuple[str, ...] = ()
     handing_on: KafkaExportAnswer | None = None
 

@@ -62,7 +62,7 @@ CHECKS: Final = {
     "peers": "missing peers, one-sided connections, and connections without TLS",
     "calls": "whether the phone numbers in calls can be parsed",
     "topic": "whether final records reach their Kafka topic",
-    "versions": "whether nodes run different versions or rules",
+    "versions": "whether nodes run different versions or rules, or uncompiled rules",
     "governance": "open votes, stalled voting set changes, ejected members, retiring keys",
     "levels": "which members are in breach of a service level this month",
     "pairs": "whether a partner's records of your calls stop or disagree; needs the private role",

@@ -11,6 +11,7 @@ from typing import Final
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.uncompiled_rules import COMPILE_ADVICE, UNCOMPILED
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, warn
 from ledgerd.doctor.job_findings import findings_of_jobs
@@ -84,6 +85,8 @@ def findings_of_nodes(answers: Answers) -> Iterator[DoctorFinding]:
         yield good("answer", node.name, f"ledgerd {status.version} on chain {status.chain_name}")
         for path, why in node.unanswered.items():
             yield warn("answer", node.name, f"{path}: {why}", "Retry, and check the node's log")
+        if status.why_uncompiled:
+            yield warn("versions", node.name, f"{UNCOMPILED}: {status.why_uncompiled}", COMPILE_ADVICE)
         yield from _check_proof(node, answers)
         yield _check_sync(node, answers)
         yield from _check_delivery(node)

@@ -18,6 +18,7 @@ from ledger.errors import LedgerError
 from ledger.storage.segments import FROM_PEERS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.uncompiled_rules import UNCOMPILED
 from ledgerd.carrier.audit.coverage import find_partners_without_chain
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.last_run import CLOCK_ADVICE
@@ -96,6 +97,9 @@ def _examine_running(carrier: Carrier, token: str, *, timeout_s: float, chain_na
     of_intake = examine(gather([carrier.agent_url], genesis=None, timeout_s=timeout_s))
     # The parts share a disk, so their own figures would promise too many days.
     of_parts = [each for each in (*of_intake, *of_chains) if each.check != "disk" or each.level is not Level.OK]
+    # The chains share a process, so one finding stands for all.
+    uncompiled = [replace(each, about="service") for each in of_parts if each.what.startswith(UNCOMPILED)][:1]
+    of_parts = [each for each in of_parts if not each.what.startswith(UNCOMPILED)] + uncompiled
     of_disk = [check_disk("service", status.disk)] if status.disk is not None else []
     return sort_findings(
         [

@@ -83,7 +83,7 @@ PARTS = {
     "vault": {"vault": 2_400},
     "fraud": {"fraud": 900, "alarms": 1_800},
     "peers": {"peers": 7_200},
-    "c_modules": {"c_modules": 1_800},
+    "compiled": {"compiled": 1_800},
     "energy": {"energy": 300},
 }
 """Name of each part -> its modules, and after how many seconds each is ended as hung."""

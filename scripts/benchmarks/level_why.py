@@ -1,25 +1,21 @@
-"""``ledgerctl level why`` on a node without the C modules: its time, its memory, and the slots missed meanwhile."""
+"""``ledgerctl level why`` on an uncompiled node: its time, its memory, and the slots missed meanwhile."""
 
 from __future__ import annotations
 
 import json
-import os
 import tempfile
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 from typing import Final
-from unittest.mock import patch
 
+from benchmarks.compiled import uncompiled
 from benchmarks.explorer import serving
 from benchmarks.levels import POLL_S, PROPOSALS, propose
 from benchmarks.processes import cpu_s, own_bytes
 from benchmarks.report import Figure
 from benchmarks.scale import sized
-from ledgerd.base.runtime.c_modules import C_MODULES
 from ledgerd.remote import Client
 
 SIZES: Final = {"100k": (sized(100_000, 200), 5.0), "million": (sized(1_000_000, 400), 45.0)}
@@ -37,7 +33,7 @@ def run() -> list[Figure]:
     figures = []
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         data = Path(directory) / "data"
-        with without_c_modules(Path(directory)), serving(data, "--records-table", "off") as (process, url):
+        with uncompiled(Path(directory)), serving(data, "--records-table", "off") as (process, url):
             client = Client(url.rstrip("/"), (data / "dev" / "token").read_text().strip(), timeout_s=TIMEOUT_S)
             propose(client.url, data / "dev", PROPOSALS[0])
             while not client.get("/v1/governance")["levels"]:
@@ -48,17 +44,6 @@ def run() -> list[Figure]:
                 posted = calls
                 figures += _measure(client, process.pid, name=name, calls=calls, target_s=target_s)
     return figures
-
-
-@contextmanager
-def without_c_modules(directory: Path) -> Iterator[None]:
-    """Keep the programs that start in this context from importing the C modules."""
-    (directory / "sitecustomize.py").write_text(
-        f"import sys\nsys.modules.update(dict.fromkeys({C_MODULES}))\n", "ascii"
-    )
-    path = os.pathsep.join([str(directory), *filter(None, [os.environ.get("PYTHONPATH")])])
-    with patch.dict(os.environ, PYTHONPATH=path):
-        yield
 
 
 def _cdr(number: int, chance: Random) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""``ledgerctl pairs`` on a node without the C modules: its time, its memory, and the slots missed meanwhile."""
+"""``ledgerctl pairs`` on an uncompiled node: its time, its memory, and the slots missed meanwhile."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ import msgspec
 from harness.interconnect_calls import NETWORKS, Traffic, generate_calls
 from harness.local_processes import LocalNode, stop_all
 
-from benchmarks.level_why import PATH, TARGET_MB, TIMEOUT_S, missed_slots, without_c_modules
+from benchmarks.compiled import uncompiled
+from benchmarks.level_why import PATH, TARGET_MB, TIMEOUT_S, missed_slots
 from benchmarks.processes import cpu_s, own_bytes
 from benchmarks.report import Figure
 from benchmarks.scale import sized
@@ -50,7 +51,7 @@ def run() -> list[Figure]:
             days = {name: now_ms // DAY_MS - 3 - place for place, name in enumerate(SIZES)}
             expected = {name: _post(nodes, days[name], records) for name, (records, _) in SIZES.items()}
             stop_all([alpha])
-            with without_c_modules(Path(directory)):
+            with uncompiled(Path(directory)):
                 _start([alpha])
             for name, (records, target_s) in SIZES.items():
                 figures += _measure(alpha, days[name], expected[name], name=name, records=records, target_s=target_s)

@@ -26,7 +26,7 @@ from ledger.codec import ZERO32, encode
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, chain_id_of
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens, make_references
-from ledger.state.validation import record_keys
+from ledger.record_summary import record_keys
 from ledger.transaction import make_transaction
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock

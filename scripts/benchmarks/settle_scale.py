@@ -31,7 +31,7 @@ from ledger.cdr import CallRecord, Leg, ReleasedBy, Service
 from ledger.codec import ZERO32
 from ledger.genesis import Genesis, chain_id_of
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens
-from ledger.state.validation import record_keys
+from ledger.record_summary import record_keys
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.carrier.billing.formats.statement import new_period

@@ -119,6 +119,9 @@ async def _submit(node: Node, raws: deque[bytes], until: float, total: int, wind
                 raws.append(raw)
             elif answer.error is not None:
                 raise answer.error
+        # An overloaded node refuses without awaiting anything, so without a pause it would never get a turn.
+        if any(answer.error for answer in answers):
+            await asyncio.sleep(0.05)
 
 
 async def _until_final(node: Node, records: int) -> None:

@@ -52,7 +52,7 @@ def unpack_commit(commit: str, folder: Path, *parts: str) -> Path:
 
 
 def install_release(commit: str, folder: Path) -> Path:
-    """Install a commit without its C modules, in an environment that has the libraries of this one.
+    """Install a commit without its compiled modules, in an environment that has the libraries of this one.
 
     Raises UnknownCommitError.
     """
@@ -72,7 +72,7 @@ def install_release(commit: str, folder: Path) -> Path:
 
 
 def build_release(commit: str) -> Path:
-    """Return the folder in ``build/releases`` that has a commit with its C modules; install it on first use.
+    """Return the folder in ``build/releases`` that has a commit with its compiled modules; install it on first use.
 
     Raises UnknownCommitError, and CalledProcessError if the build fails.
     """
@@ -81,14 +81,8 @@ def build_release(commit: str) -> Path:
     if not built.exists():
         install_release(commit, folder)
         _install_dropped_libraries(folder)
-        command = [
-            python_of(folder),
-            "-Wignore",
-            "-c",
-            "import setuptools; setuptools.setup()",
-            "build_ext",
-            "--inplace",
-        ]
+        setup = ["setup.py"] if (folder / "setup.py").exists() else ["-c", "import setuptools; setuptools.setup()"]
+        command = [python_of(folder), "-Wignore", *setup, "build_ext", "--inplace"]
         subprocess.run(command, cwd=folder, stdout=subprocess.DEVNULL, check=True)
         built.touch()
     return folder

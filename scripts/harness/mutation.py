@@ -66,7 +66,7 @@ GROUPS: Final = {
     "transactions": Group(
         "ledger/state",
         "validation",
-        "test_validation.py test_governance_payloads.py ../rules/test_record_checks_in_c.py",
+        "test_validation.py test_governance_payloads.py ../compiled/test_compiled_rules.py",
     ),
 }
 

@@ -151,7 +151,7 @@ def outcome(raw: bytes, rules: RuleSet) -> Any:
 
 
 def check_both_ways(data: bytes) -> None:
-    """Check a transaction in C and in Python: two nodes of one chain must agree."""
+    """Check a transaction compiled and uncompiled: two nodes of one chain must agree."""
     assert outcome(data, RULES) == outcome(data, IN_PYTHON)
 
 

@@ -76,7 +76,7 @@ def test_parsers_survive_fuzzed_inputs() -> None:
 
 
 @pytest.mark.timeout(900)
-def test_c_modules_survive_fuzzing_under_sanitizers() -> None:
+def test_compiled_modules_survive_fuzzing_under_sanitizers() -> None:
     command = [str(ROOT / "scripts" / "fuzz"), "--sanitize", "--count", "30"]
     # Recording a stack for each allocation is slow, and only adds to the report. Replaying the input shows it.
     environment = os.environ | {"ASAN_OPTIONS": "malloc_context_size=0"}

@@ -11,12 +11,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger import cdr
-from ledger.block import Totals, totals_of
+from ledger.block import Totals
 from ledger.cdr import CallRecord, Energy, Levels, Quality, Reading, call_commitment, record_key_of, talk_ms
 from ledger.codec import INT_MAX, decode, encode
 from ledger.crypto import hash_of, hmac_sha256
 from ledger.errors import FieldError
 from ledger.genesis import Parameters
+from ledger.record_summary import totals_of
 from tests.ledger.ledger_samples import GENESIS_MS, make_record, plain, values_of
 
 READING = Reading(5_000, 2**32 - 1, 2**32 - 1, 1_000_000, 2**32 - 1)

@@ -31,7 +31,6 @@ from ledger.block import (
     certificate_hash,
     is_void,
     sum_totals,
-    totals_of,
 )
 from ledger.cdr import read_records
 from ledger.codec import decode, encode
@@ -39,6 +38,7 @@ from ledger.crypto import is_valid_signature, key_id_of
 from ledger.errors import InvalidProof, LedgerError
 from ledger.genesis import Genesis, RuleSetPin, chain_id_of, rule_set_id_of
 from ledger.readable_json import to_readable
+from ledger.record_summary import totals_of
 from ledger.rules.ruleset import RuleSet
 from ledger.state.rule_set_cache import NoRules
 from ledger.state.state import state_path

@@ -241,5 +241,5 @@ def _check_on_worker(genesis: bytes, update: bytes, task: bytes) -> bytes:
 def _prechecker(genesis: bytes, update: bytes) -> Prechecker:
     chain = decode_noncanonical(genesis, Genesis)
     prechecker = Prechecker(chain, compile_rules)
-    prechecker.check(PrecheckTask([decode_noncanonical(update, ChainUpdate)], [], [], []))
+    prechecker.check(PrecheckTask([decode_noncanonical(update, ChainUpdate)], [], []))
     return prechecker

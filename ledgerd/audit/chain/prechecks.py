@@ -23,16 +23,8 @@ from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.rule_set_cache import RuleInputs, rule_inputs_of
 from ledger.state.state import State, genesis_state
-from ledger.state.validation import CheckedTransaction, Rules, RunningCheck, begin_check, check_transaction
+from ledger.state.validation import CheckedTransaction, Rules, check_transaction
 from ledger.state_entries import KeyEntry
-
-PARALLEL_BYTES_MIN: Final = 32 * 1024
-"""Minimum size of a transaction whose records are checked by another thread.
-
-For shorter ones this is not worthwhile: most of the time goes into the signature, which worker processes verify."""
-
-SignatureCheck = Callable[[bytes, bytes, bytes], bool]
-"""Returns whether a signature (third argument) by a public key (first) over a digest (second) is valid."""
 
 
 class KeyWithId(Wire, frozen=True):
@@ -67,14 +59,12 @@ class SignatureToVerify(Wire, frozen=True):
 
 
 class PrecheckTask(Wire, frozen=True):
-    """A task for a worker process: encoded headers and transactions, and signatures to verify."""
+    """A task for a worker process: encoded headers and transactions."""
 
     updates: list[ChainUpdate]
     """New keys, voting sets and rules of the chain that the worker has not received yet."""
     sealed: list[bytes]
     transactions: list[bytes]
-    claims: list[SignatureToVerify]
-    """Signatures of transactions whose records are checked by another thread."""
 
 
 class TransactionWithKey(NamedTuple):
@@ -82,25 +72,6 @@ class TransactionWithKey(NamedTuple):
 
     key: KeyEntry
     tx: CheckedTransaction
-
-
-class StartedCheck(NamedTuple):
-    """A transaction whose records another thread is checking, and the key that must have signed it."""
-
-    key: KeyEntry
-    check: RunningCheck
-
-    @property
-    def signature_to_verify(self) -> SignatureToVerify:
-        """Return the transaction's signature, still to be verified: the other thread checks only the records."""
-        return SignatureToVerify(self.check.public_key, self.check.tx_id, self.check.signature)
-
-    def finish(self, is_valid: SignatureCheck) -> TransactionWithKey | None:
-        """Wait for the check; return the transaction if it is valid, else None: the auditor then checks it again."""
-        checked = self.check.finish()
-        if checked is None or not is_valid(checked.public_key, checked.tx.tx_id, checked.signature):
-            return None
-        return TransactionWithKey(self.key, checked.tx)
 
 
 class PrecheckResult(NamedTuple):
@@ -151,16 +122,9 @@ class Prechecker:
     def check(self, task: PrecheckTask) -> PrecheckResult:
         """Verify the signatures and transactions of a task, and return the valid ones."""
         self.apply_updates(task.updates)
-        claims = [claim for raw in task.sealed for claim in self._header_signatures(raw)] + task.claims
+        claims = [claim for raw in task.sealed for claim in self._header_signatures(raw)]
         signatures = [each for each in claims if is_valid_signature(each.public_key, each.digest, each.signature)]
         return PrecheckResult(signatures, [self._check_transaction(raw) for raw in task.transactions])
-
-    def start_check(self, raw: bytes) -> StartedCheck | None:
-        """Start to check a transaction in another thread; return None if it is too small, or there are no threads."""
-        if len(raw) < PARALLEL_BYTES_MIN:
-            return None
-        check = begin_check(raw, chain_id=self._chain_id, key_of=self._keys.get, rules=self._rules)
-        return None if check is None else StartedCheck(self._keys[check.envelope.key_id], check)
 
     def apply_updates(self, updates: Sequence[ChainUpdate]) -> None:
         """Use new keys, voting sets and rules of the chain from now on."""

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
 from ledger.errors import LedgerError
-from ledger.rules.record_checks_in_c import start_workers
 from ledger.state.state import State
 from ledgerd.audit.chain.prechecks import (
     NO_PRECHECKS,
@@ -18,9 +17,6 @@ from ledgerd.audit.chain.prechecks import (
     Prechecker,
     PrecheckResult,
     PrecheckTask,
-    SignatureCheck,
-    SignatureToVerify,
-    StartedCheck,
     TransactionWithKey,
     UpdateTracker,
 )
@@ -29,21 +25,19 @@ from ledgerd.audit.chain.raw_blocks import RawBlock
 BATCH_BYTES: Final = 128 << 10
 """Size in bytes at which a batch is complete. Checking it takes 5 ms, much longer than sending it to a worker."""
 BATCH_PIECES: Final = 64
-"""Maximum number of headers, transactions and signatures in a batch. Each costs at least a signature check (0.1 ms)."""
+"""Maximum number of headers and transactions in a batch. Each costs at least a signature check (0.1 ms)."""
 AHEAD_BYTES: Final = 4 << 20
 """Total size of the blocks that are read in advance, for each process that checks them."""
 SINGLE_PROCESS_BYTES_MAX: Final = 8 << 20
 """Total size of the blocks that this process checks alone before it starts workers, unless their number was given.
 
 Checking them takes half a second, as long as the start of a worker."""
-SINGLE_PROCESS_SIGNATURES_MAX: Final = 8_000
-"""Number of signatures after which worker processes start, if threads of this process check the records."""
 JOBS_MAX: Final = 256
 
 
 @dataclass(eq=False)
 class PrecheckBatch:
-    """Headers, transactions and signatures that are checked together.
+    """Headers and transactions that are checked together.
 
     Attributes:
         result: None until the batch is checked.
@@ -51,14 +45,13 @@ class PrecheckBatch:
 
     sealed: list[bytes] = field(default_factory=list)
     transactions: list[bytes] = field(default_factory=list)
-    claims: list[SignatureToVerify] = field(default_factory=list)
     size: int = 0
     result: PrecheckResult | None = None
 
     @property
     def is_full(self) -> bool:
         """Return whether the batch is large enough to be sent to a worker."""
-        pieces = len(self.sealed) + len(self.transactions) + len(self.claims)
+        pieces = len(self.sealed) + len(self.transactions)
         return self.size >= BATCH_BYTES or pieces >= BATCH_PIECES
 
     def task(self, updates: list[ChainUpdate]) -> PrecheckTask:
@@ -66,11 +59,11 @@ class PrecheckBatch:
 
         updates: new keys, voting sets and rules of the chain that this worker has not received yet.
         """
-        return PrecheckTask(updates, self.sealed, self.transactions, self.claims)
+        return PrecheckTask(updates, self.sealed, self.transactions)
 
 
 class Pool(Protocol):
-    """Worker processes that check batches of headers, transactions and signatures.
+    """Worker processes that check batches of headers and transactions.
 
     Methods raise WorkInterrupted if a worker is lost.
     """
@@ -103,17 +96,6 @@ class BatchPosition(NamedTuple):
     position: int
 
 
-class ThreadCheck(NamedTuple):
-    """A transaction that another thread checks, and the batch that contains its signature."""
-
-    batch: PrecheckBatch
-    check: StartedCheck
-
-
-CheckLocation = BatchPosition | ThreadCheck | None
-"""Where a transaction is checked: in a batch or by another thread. None if the transaction is missing."""
-
-
 @dataclass(eq=False)
 class _PendingBlock:
     """A block that was read in advance, and where its header and each of its transactions are checked."""
@@ -121,7 +103,8 @@ class _PendingBlock:
     block: RawBlock
     size: int
     sealed: PrecheckBatch
-    transactions: list[CheckLocation]
+    transactions: list[BatchPosition | None]
+    """None for a transaction that is missing."""
 
     def batches(self) -> list[PrecheckBatch]:
         """Return all batches that contain parts of the block, in order."""
@@ -131,13 +114,10 @@ class _PendingBlock:
         """Return which signatures and transactions of the block are valid. All its batches must have been checked."""
         claims = [claim for batch in self.batches() for claim in _result_of(batch).signatures]
         signatures = {(claim.public_key, claim.digest, claim.signature) for claim in claims}
-        is_valid = BlockPrechecks(signatures).is_valid
-        return BlockPrechecks(signatures, tuple([_transaction_at(each, is_valid) for each in self.transactions]))
+        return BlockPrechecks(signatures, tuple([_transaction_at(each) for each in self.transactions]))
 
 
-def _transaction_at(location: CheckLocation, is_valid: SignatureCheck) -> TransactionWithKey | None:
-    if isinstance(location, ThreadCheck):
-        return location.check.finish(is_valid)
+def _transaction_at(location: BatchPosition | None) -> TransactionWithKey | None:
     return None if location is None else _result_of(location.batch).transactions[location.position]
 
 
@@ -169,10 +149,8 @@ class ReadAhead:
         self._count = min(JOBS_MAX, _count_cores() if jobs is None else jobs)
         self._bytes_before_workers = SINGLE_PROCESS_BYTES_MAX if jobs is None else 0
         self._use_threads = use_threads
-        self._is_started = self._has_threads = False
+        self._is_started = False
         self._pool = pool
-        self._has_pool = False
-        self._signatures_before_workers = SINGLE_PROCESS_SIGNATURES_MAX
         self._prechecker = prechecker
         self._state = state
         self._updates = UpdateTracker()
@@ -193,17 +171,9 @@ class ReadAhead:
         if self._is_started:
             return
         self._is_started = True
-        if self._use_threads is None:
-            self._start_pool()
-        else:
+        if self._use_threads is not None:
             self._use_threads(self._count - 1)
-            self._has_threads = start_workers(self._count - 1) > 0
-
-    def _start_pool(self) -> None:
-        """Start the worker processes unless they are running. Each takes half a second of a core to start."""
-        if not self._has_pool:
-            self._has_pool = True
-            self._pool.start(self._count - 1, self._chain_updates)
+        self._pool.start(self._count - 1, self._chain_updates)
 
     def blocks(self, blocks: Iterator[RawBlock]) -> Iterator[tuple[RawBlock, BlockPrechecks]]:
         """Yield each block, together with the results of the checks that were made in advance.
@@ -251,23 +221,14 @@ class ReadAhead:
         updates = self._updates.updates(self._state())
         if updates is not None:
             self._chain_updates.append(updates)
-        if self._has_threads:
-            self._update_prechecker()
         sealed = self._open_batch
         sealed.sealed.append(block.sealed)
         self._add_size(len(block.sealed))
-        locations: list[CheckLocation] = []
+        locations: list[BatchPosition | None] = []
         for raw in block.transactions:
             if raw is None:
                 locations.append(None)
                 continue
-            check = self._prechecker.start_check(raw) if self._has_threads else None
-            if check is not None:
-                locations.append(ThreadCheck(self._open_batch, check))
-                self._open_batch.claims.append(check.signature_to_verify)
-                self._add_size(0)
-                continue
-            self._start_pool()
             locations.append(BatchPosition(self._open_batch, len(self._open_batch.transactions)))
             self._open_batch.transactions.append(raw)
             self._add_size(len(raw))
@@ -280,9 +241,6 @@ class ReadAhead:
             self._close_batch()
 
     def _close_batch(self) -> None:
-        self._signatures_before_workers -= len(self._open_batch.sealed) + len(self._open_batch.claims)
-        if self._signatures_before_workers < 0:
-            self._start_pool()
         self._unsent.append(self._open_batch)
         self._open_batch = PrecheckBatch()
 
@@ -312,8 +270,6 @@ class ReadAhead:
 
     def _exchange_batches(self) -> None:
         """Collect results from the workers, and send them more batches."""
-        if not self._has_pool:
-            return
         self._pool.collect(wait=False)
         while self._unsent and self._pool.can_send:
             self._pool.send(self._unsent.popleft())

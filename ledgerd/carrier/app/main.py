@@ -19,7 +19,6 @@ from typing import Final
 from aiohttp import web
 
 from ledgerd.base.http.connection_limits import PortLimits
-from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.disk_usage import warn_world_readable
 from ledgerd.base.runtime.keys.protected_files import MARKER, unlock_for_service
 from ledgerd.base.runtime.logs import get_log, run_in_background
@@ -27,6 +26,7 @@ from ledgerd.base.runtime.process.file_limit import raise_file_limit
 from ledgerd.base.runtime.process.service_manager import report_ready
 from ledgerd.base.runtime.python_process import CARRIER_GC_OBJECTS, run_main
 from ledgerd.base.runtime.ticks import poll_until
+from ledgerd.base.runtime.uncompiled_rules import log_if_uncompiled
 from ledgerd.carrier.app.access.auth_proxy import HEADER_BYTES_MAX
 from ledgerd.carrier.app.gateway import make_gateway
 from ledgerd.carrier.app.notifications import sending_notifications
@@ -102,7 +102,7 @@ async def _serve(carrier: Carrier, conversions: Conversions) -> int:
 def _announce(service: CarrierService) -> None:
     log = get_log("service")
     carrier = service.carrier
-    log_missing_modules("ledgerd")
+    log_if_uncompiled("ledgerd")
     warn_world_readable([carrier.path])
     log.info(
         "ready",

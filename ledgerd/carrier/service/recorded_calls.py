@@ -9,7 +9,7 @@ from typing import Any
 from ledger.cdr import read_records
 from ledger.codec import decode
 from ledger.errors import StoreError
-from ledger.state.validation import record_keys
+from ledger.record_summary import record_keys
 from ledger.transaction import Transaction
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.accounts.follower import AccountFollower

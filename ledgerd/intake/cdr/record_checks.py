@@ -11,14 +11,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from ledger.cdr import CallRecord, read_records
-from ledger.codec import encode
 from ledger.errors import UnusableTransaction
 from ledger.genesis import Parameters
-from ledger.merkle import root_of
-from ledger.rules.record_checks_in_c import check_records_in_c
 from ledger.state.daily_record_digests import AHEAD_SLOTS, CALL_MS_MAX, SINCE_VERSION
-from ledger.state.validation import Rules
-from ledger.transaction import ITEMS_MAX
+from ledger.state.validation import Rules, summarise_if_valid
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.runtime.clock import describe_held_clock, format_time, parse_time_ms
 from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
@@ -67,20 +63,13 @@ def are_valid(records: Sequence[CallRecord], *, rules: Rules, parameters: Parame
 
 
 def are_encoded_records_valid(datas: list[bytes], *, rules: Rules, parameters: Parameters, now_ms: int) -> bool:
-    """Return whether encoded records are valid, like ``are_valid``.
-
-    If the C code supports the rules, this takes a fifth of the time of ``are_valid``.
-    """
-    plan = getattr(rules, "plan", None)
-    if plan is not None and 0 < len(datas) <= ITEMS_MAX:
-        begin = 1 if len(datas) < 16 else 3
-        found = check_records_in_c(plan, encode(datas), begin, len(datas), root=root_of(datas), key_prefix=b"")
-        if found is not None:
-            _, _, minutes, _, first_end_ms, last_end_ms, _ = found
-            oldest_ms, newest_ms = _end_window(parameters, now_ms)
-            is_in_window = oldest_ms <= first_end_ms and last_end_ms <= newest_ms
-            if is_in_window and minutes[0][0] * MINUTE_MS >= _earliest_setup_ms(rules, oldest_ms):
-                return True
+    """Return whether encoded records are valid, like ``are_valid``, but by the compiled rules if possible."""
+    summary = summarise_if_valid("", datas, rules) if datas else None
+    if summary is not None:
+        oldest_ms, newest_ms = _end_window(parameters, now_ms)
+        is_in_window = oldest_ms <= summary.first_end_ms and summary.last_end_ms <= newest_ms
+        if is_in_window and min(summary.keys_by_minute) * MINUTE_MS >= _earliest_setup_ms(rules, oldest_ms):
+            return True
     return are_valid(read_records(datas), rules=rules, parameters=parameters, now_ms=now_ms)
 
 

@@ -8,9 +8,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice, takewhile
 
 from consensus.engine import Engine
 from ledger.emergency_priority import may_be_urgent
@@ -55,7 +54,7 @@ WRITE_BYTES_MAX = 8 * 1024 * 1024
 SMALL_WRITE_BYTES = 64 * 1024
 """Up to this size, all writes take equally long, because of fixed costs."""
 GROUP_MAX = 64
-"""Maximum number of transactions that are checked together, which takes up to 8 ms."""
+"""Maximum number of transactions that are checked in one turn, which takes up to 8 ms."""
 GROUP_BYTES_MAX = 64 * 1024
 """Maximum size of such a group: four hundred records."""
 RECEIVED_GROUPS_MAX = 8
@@ -65,8 +64,6 @@ CHECKED_BYTES_PER_US = 100
 """Bytes checked in a microsecond, to estimate how much time a peer has wasted with unusable transactions."""
 NO_ROOM = "too many of this member's records are waiting for finality"
 LINKS_FULL = "the links to the other members are full, and earlier records are still being sent"
-PREPARED_MAX = 6
-"""Number of transactions in each queue whose checks are started on other cores before it is their turn."""
 LAG_BLOCKS = 20
 """After a change of rules, a peer may still use the old ones for this many blocks."""
 SUBMISSIONS_BYTES_MAX = 64 * 1024 * 1024
@@ -146,9 +143,6 @@ class AdmissionQueue:
     Transactions that may contain records of emergency calls are checked first.
 
     check: checks whether an encoded transaction is valid by itself.
-    check_together: checks several short transactions at once. None in its result stands for an invalid or unusual
-    transaction, which ``check`` then has to check.
-    start_checks: starts the checks of the next large transactions on other cores.
     advance_check: does one step of a large transaction's check, and returns whether that was the last one.
     reject: penalises a peer for an invalid transaction.
     """
@@ -160,8 +154,6 @@ class AdmissionQueue:
         sync: Sync,
         *,
         check: Callable[[bytes], CheckedTransaction],
-        check_together: Callable[[Sequence[bytes]], Sequence[CheckedTransaction | None]],
-        start_checks: Callable[[Sequence[bytes]], None],
         advance_check: Callable[[bytes], bool],
         reject: Callable[[PeerId, LedgerError], None],
         clock: Callable[[], int] = now_ms,
@@ -173,8 +165,6 @@ class AdmissionQueue:
         self._gossip = gossip
         self._sync = sync
         self._check = check
-        self._check_together = check_together
-        self._start_checks = start_checks
         self._advance_check = advance_check
         self._reject = reject
         self._submissions: deque[Submission] = deque()
@@ -285,23 +275,17 @@ class AdmissionQueue:
         if is_full or not (self._submissions or self._received):
             return False
         self._is_turn_of_received = self._is_received_next()
-        if not self._engine.pool.is_full:
-            self._start_checks([*self._next_large_transactions()])
         self._received_groups = self._received_groups + 1 if self._is_turn_of_received else 0
         first = (self._received if self._is_turn_of_received else self._submissions)[0]
         if len(first.raw) >= BYTES_MIN and self._may_have_room(first) and not self._advance_check(first.raw):
             # It stays at the front, and blocks, votes and the other queue have their turns between its steps.
             return True
         group = self._take_next_group()
-        checked: Sequence[CheckedTransaction | None] = [None] * len(group)
-        if len(group) > 1 and not self._engine.pool.is_crowded:
-            # Otherwise some may be refused unchecked.
-            checked = self._check_together([one.raw for one in group])
         self._time_ms = self._clock()
         if group and isinstance(group[0], Submission):
             self._context = BlockTransactionChecker(self._engine.head.chain.state, self._time_ms)
-        for one, tx in zip(group, checked, strict=True):
-            self._report_result(one, self._check_waiting(one, tx))
+        for one in group:
+            self._report_result(one, self._check_waiting(one))
         return True
 
     def _is_received_next(self) -> bool:
@@ -316,13 +300,6 @@ class AdmissionQueue:
         first = self._received[0]
         return first.since_ms <= self._submissions[0].since_ms or self._gossip.is_in_incomplete_block(first.tx_id)
 
-    def _next_large_transactions(self) -> Iterator[bytes]:
-        """Yield the encoded large transactions at the front of both queues, up to the first small one of each."""
-        submitted = (one.raw for one in islice(self._submissions, PREPARED_MAX))
-        received = (one.raw for one in islice(self._received, PREPARED_MAX))
-        for raws in (submitted, received):
-            yield from takewhile(lambda raw: len(raw) >= BYTES_MIN, raws)
-
     def _take_next_group(self) -> Sequence[Submission | ReceivedTransaction]:
         """Remove and return the next transaction, or several small ones."""
         waiting = self._received if self._is_turn_of_received else self._submissions
@@ -335,21 +312,18 @@ class AdmissionQueue:
             group.append(self._received.popleft() if self._is_turn_of_received else self._next_submission())
         return group
 
-    def _check_waiting(
-        self, waiting: Submission | ReceivedTransaction, tx: CheckedTransaction | None
-    ) -> CheckedTransaction | LedgerError | None:
+    def _check_waiting(self, waiting: Submission | ReceivedTransaction) -> CheckedTransaction | LedgerError | None:
         """Check a waiting transaction; return it if it is valid, its error if not, None if it is stored already.
 
-        tx: the transaction as ``check_together`` returned it; None if its contents still have to be checked.
         Raises StoreError and ProgramTooOld for a transaction of a peer: the node has to stop.
         """
         if isinstance(waiting, Submission):
             try:
-                return self._check_submission(waiting, tx)
+                return self._check_submission(waiting)
             except LedgerError as error:
                 return error
         try:
-            return self._check_received(waiting, tx)
+            return self._check_received(waiting)
         except (UnusableTransaction, InvalidTransaction, EncodingError, Overloaded) as error:
             return error
 
@@ -372,12 +346,11 @@ class AdmissionQueue:
         else:
             waiting.fail(result)
 
-    def _check_submission(self, submission: Submission, tx: CheckedTransaction | None) -> CheckedTransaction | None:
+    def _check_submission(self, submission: Submission) -> CheckedTransaction | None:
         engine = self._engine
-        if tx is None:
-            if not self._may_have_room(submission):
-                raise Overloaded(NO_ROOM, hint="Keep the transaction and retry")
-            tx = self._check(submission.raw)
+        if not self._may_have_room(submission):
+            raise Overloaded(NO_ROOM, hint="Keep the transaction and retry")
+        tx = self._check(submission.raw)
         self._context.check(tx)
         if engine.has_transaction(tx.tx_id):
             return None
@@ -412,19 +385,15 @@ class AdmissionQueue:
             or self._engine.has_transaction(tx_id_of(envelope))
         )
 
-    def _check_received(self, received: ReceivedTransaction, tx: CheckedTransaction | None) -> CheckedTransaction:
+    def _check_received(self, received: ReceivedTransaction) -> CheckedTransaction:
         # Transactions in blocks are accepted in any case; others must not fill the pool uselessly.
-        is_in_incomplete_block = self._gossip.is_in_incomplete_block(received.tx_id)
-        if tx is None:
-            raw = received.raw
-            if is_in_incomplete_block:
-                return self._engine.check_block_transaction(raw)
-            if not self._may_have_room(received):
-                # Members may send faster than blocks are sealed.
-                raise Overloaded("too many records are waiting for finality")
-            tx = self._check(raw)
-        if not is_in_incomplete_block:
-            self._check_usable(tx)
+        if self._gossip.is_in_incomplete_block(received.tx_id):
+            return self._engine.check_block_transaction(received.raw)
+        if not self._may_have_room(received):
+            # Members may send faster than blocks are sealed.
+            raise Overloaded("too many records are waiting for finality")
+        tx = self._check(received.raw)
+        self._check_usable(tx)
         return tx
 
     def _refuse_received(self, received: ReceivedTransaction, error: LedgerError | None) -> None:

@@ -1,21 +1,19 @@
-"""Checks transactions by the current rules, on several cores.
+"""Checks transactions by the current rules.
 
-A large transaction that only Python can check, such as one of streaming sessions, may take a third of a second. It is
-checked in steps, so that it does not delay blocks and votes.
+The compiled rules hold Python's lock, but check the largest transaction in 3 ms. A large one that needs the uncompiled
+rules, such as one of streaming sessions, may take a third of a second. It is checked in steps, so that it does not
+delay blocks and votes.
 
 Source: docs/develop/architecture.md, "Life of a record".
 """
 
 from __future__ import annotations
 
-import os
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from ledger.errors import LedgerError
 from ledger.genesis import Genesis, chain_id_of
-from ledger.rules.record_checks_in_c import start_workers
 from ledger.state.rule_set_cache import RuleSetCache
 from ledger.state.state import State, genesis_state
 from ledger.state.validation import (
@@ -23,24 +21,20 @@ from ledger.state.validation import (
     CheckSteps,
     KeyOf,
     Rules,
-    begin_check,
     check_in_steps,
-    check_together,
     check_transaction,
     finish_steps,
 )
 
-WORKERS_MAX: Final = 4
-"""More workers are useless: the remaining work is done on one core, and takes longer."""
 BYTES_MIN: Final = 32 * 1024
-"""Shorter transactions are checked faster than a worker starts."""
-STARTED_MAX: Final = 48
-"""Maximum number of checks that are started before it is their turn. The result of a large one takes about 85 KB."""
+"""Shorter transactions are checked in one step."""
+STARTED_MAX: Final = 8
+"""Maximum number of unfinished checks: those at the front of the queues, and those that others have overtaken."""
 
 
 @dataclass(slots=True)
 class _StartedCheck:
-    """A check that was started before it was the transaction's turn."""
+    """A check that is done in steps."""
 
     raw: bytes
     rules: Rules
@@ -76,9 +70,6 @@ class TransactionChecks:
         self.rulebook = RuleSetCache()
         self.rulebook.rules_of(genesis_state(genesis))
         self._chain_id = chain_id_of(genesis)
-        # One core is left for the other work.
-        others = min(len(os.sched_getaffinity(0)) - 1, WORKERS_MAX)
-        self._has_workers = others > 0 and start_workers(others) > 0
         self._started: dict[int, _StartedCheck] = {}
         """By the ``id`` of the encoded transaction, which is unique as long as the object is held here."""
 
@@ -94,33 +85,14 @@ class TransactionChecks:
             return started.finish()
         return check_transaction(raw, chain_id=self._chain_id, key_of=key_of, rules=rules)
 
-    def check_together(self, raws: Sequence[bytes], key_of: KeyOf, state: State) -> Sequence[CheckedTransaction | None]:
-        """Check several short transactions at once; return a ``CheckedTransaction`` for each valid one, else None.
-
-        None stands for an invalid or unusual transaction, which ``check`` then has to check.
-        """
-        return check_together(raws, chain_id=self._chain_id, key_of=key_of, rules=self.rulebook.rules_of(state))
-
-    def start_checks(self, raws: Sequence[bytes], key_of: KeyOf, state: State) -> None:
-        """Start checks of the next large transactions on other cores."""
-        if self._has_workers:
-            for raw in raws:
-                self._start(raw, key_of, state)
-
     def advance_check(self, raw: bytes, key_of: KeyOf, state: State) -> bool:
         """Do one step of a large transaction's check; return whether ``check`` now has the result at once."""
-        return self._start(raw, key_of, state).advance()
-
-    def _start(self, raw: bytes, key_of: KeyOf, state: State) -> _StartedCheck:
-        """Return the check of a transaction by the rules of ``state``; start it if there is none yet."""
         rules = self.rulebook.rules_of(state)
         started = self._started.get(id(raw))
         if started is None or started.rules is not rules:
-            chain_id = self._chain_id
-            running = begin_check(raw, chain_id=chain_id, key_of=key_of, rules=rules) if self._has_workers else None
-            steps = check_in_steps(raw, chain_id=chain_id, key_of=key_of, rules=rules, running=running)
+            steps = check_in_steps(raw, chain_id=self._chain_id, key_of=key_of, rules=rules)
             started = self._started[id(raw)] = _StartedCheck(raw, rules, steps)
             if len(self._started) > STARTED_MAX:
                 # The oldest was refused unchecked, or is delayed by urgent ones.
                 del self._started[next(iter(self._started))]
-        return started
+        return started.advance()

@@ -7,7 +7,7 @@ from typing import Final
 
 from ledger.cdr import read_records
 from ledger.codec import decode
-from ledger.state.validation import record_keys
+from ledger.record_summary import record_keys
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.intake.agent.delivery.outbox import ACKNOWLEDGED, NO_DOCUMENT, Outbox, SignedTransaction

@@ -31,7 +31,6 @@ from ledger.block import (
     certificate_hash,
     genesis_block_id,
     sum_totals,
-    totals_of,
     void_bitmap,
     vote_digest,
 )
@@ -40,6 +39,7 @@ from ledger.codec import ZERO32, decode, decode_each, encode
 from ledger.crypto import PrivateKey
 from ledger.errors import LedgerError
 from ledger.genesis import Genesis, chain_id_of
+from ledger.record_summary import totals_of
 from ledger.rules.ruleset import RuleSet
 from ledger.state.state import state_path
 from ledger.state.state_tree import inner_hash, leaf_hash

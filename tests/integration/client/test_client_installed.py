@@ -54,7 +54,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def installed(source: Path, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Path:
     """The programs of a fresh environment, which borrows the dependencies of this one but not the project.
 
-    The wheel has the C modules. The installation from git has no compiler, and so must work without them.
+    The wheel has the compiled modules. The installation from git has no compiler, and so must work without them.
     """
     home = tmp_path_factory.mktemp("environment")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", home], check=True, timeout=120)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -40,24 +39,6 @@ def test_the_first_configuration_of_an_agent_is_one_with_its_examples_and_withou
     whole.write_text(uncommented((PACKAGING / "agent.toml").read_text()))
     config = load_agent_config({}, {}, whole)
     assert (config.region, config.nodes, config.listen.is_loopback) == ("GB", ("http://127.0.0.1:8080",), True)
-
-
-def test_every_c_source_and_header_is_declared_in_pyproject() -> None:
-    modules = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["ext-modules"]
-    written = {str(path.relative_to(ROOT)) for name in ("ledger", "ledgerd") for path in (ROOT / name).rglob("*.c")}
-    assert {source for module in modules for source in module["sources"]} == written
-    # An archive of the sources has the headers that are named, and no others.
-    for module in modules:
-        named = {(ROOT / path).resolve() for path in module.get("depends", [])}
-        assert headers_of(ROOT / module["sources"][0]) == named
-
-
-def headers_of(file: Path) -> set[Path]:
-    """Return the project's own headers that a file includes, and those that they do."""
-    found = {
-        (file.parent / name).resolve() for name in re.findall(r'^#include "(.+)"$', file.read_text(), re.MULTILINE)
-    }
-    return found.union(*map(headers_of, found))
 
 
 @pytest.mark.parametrize("name", ["preinst", "postinst", "prerm", "postrm", "allow-bbr"])

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.base.runtime.c_modules import C_MODULES
+from ledger.compiled import SOURCES, STAMP
 from tests.integration.cluster.test_development_network import CHECKS, NODES
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.sip.kit import needs_programs, run_lab
@@ -27,7 +27,6 @@ from tests.waiting import wait_until
 
 _PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROGRAMS = sorted(_PROJECT["project"]["scripts"])
-NATIVE = _PROJECT["tool"]["setuptools"]["ext-modules"]
 
 Run = Callable[..., subprocess.CompletedProcess[str]]
 
@@ -79,8 +78,8 @@ def test_wheel_contains_exactly_the_package_files_and_programs(installed: Path) 
     found = {path.relative_to(installed).as_posix() for path in installed.rglob("*") if path.is_file()}
     rest = {name for name in found if "__pycache__" not in name and ".dist-info/" not in name}
     # Built where there is a C compiler.
-    native = {module["name"].replace(".", "/") + sysconfig.get_config_var("EXT_SUFFIX") for module in NATIVE}
-    assert rest - native == shipped | {f"bin/{program}" for program in PROGRAMS}
+    built = {f"ledger/compiled/{name}{sysconfig.get_config_var('EXT_SUFFIX')}" for name in SOURCES}
+    assert rest - built - {f"ledger/compiled/{STAMP}"} == shipped | {f"bin/{program}" for program in PROGRAMS}
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
@@ -136,12 +135,11 @@ def test_installed_node_serves_the_api_and_the_explorer(installed: Path, tmp_pat
 
 
 @pytest.mark.system("gcc")
-def test_the_c_modules_are_loaded_from_the_wheel(run: Run, installed: Path) -> None:
-    """They are optional, so a wrong name or path would only make the programs slower."""
-    assert {module["name"] for module in NATIVE} == set(C_MODULES)
-    for name in C_MODULES:
-        done = run(sys.executable, "-c", f"import {name} as module; print(module.__file__)")
-        assert Path(done.stdout.strip()).is_relative_to(installed), done.stderr
+def test_the_compiled_modules_are_loaded_from_the_wheel(run: Run, installed: Path) -> None:
+    """They are optional, so a missing source file or a wrong path would only make the programs slower."""
+    code = "from ledger.compiled import *; print(*{Path(load_compiled(name).__file__).parent for name in SOURCES})"
+    done = run(sys.executable, "-c", code)
+    assert done.stdout.strip() == str(installed / "ledger" / "compiled"), done.stderr
 
 
 @pytest.fixture

@@ -153,15 +153,6 @@ def test_rate_is_the_parts_put_together(codec, received, lost, events, one_way_u
     assert (max(0, r), emodel.mos_milli(r)) == rated
 
 
-def test_mos_lookup_steps_match_the_cubic_formula():
-    steps = emodel._MOS_STEPS_R_MILLI
-    assert emodel.mos_milli(emodel.R0_MILLI) == emodel.MOS_MILLI_MIN + len(steps)
-    for mos_milli, r_milli in enumerate(steps, emodel.MOS_MILLI_MIN + 1):
-        assert emodel.mos_milli(r_milli - 1) == mos_milli - 1
-        assert emodel.mos_milli(r_milli) == mos_milli
-    assert steps == sorted(steps)
-
-
 def closed_r(mos):
     """R of a MOS by the closed form of G.107 Appendix I."""
     h = atan2(15 * sqrt(max(0.0, -903522 + 1113960 * mos - 202500 * mos * mos)), 18566 - 6750 * mos) / 3

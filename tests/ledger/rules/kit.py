@@ -12,9 +12,9 @@ RULES = RuleSet(default_rule_set_pin("lifecycle"), carbon_basis="lifecycle", ver
 
 
 class InPythonAlone(RuleSet):
-    """The same rules without their native half."""
+    """The same rules without their compiled copies."""
 
-    plan = property(lambda _self: None, lambda _self, _plan: None)
+    view_checks = property(lambda _self: None, lambda _self, _checks: None)
 
 
 IN_PYTHON = InPythonAlone(default_rule_set_pin("lifecycle"), carbon_basis="lifecycle", version=2)

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from enum import IntEnum
 from functools import cache
 from itertools import product
 from pathlib import Path
-from typing import Any
+from types import NoneType
+from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
+from msgspec import Meta
 from msgspec.structs import replace
 
 from ledger.cdr import (
@@ -32,9 +35,9 @@ from ledger.cdr import (
     StreamRecord,
     StreamRecordService,
 )
+from ledger.codec import Wire
 from ledger.genesis import VERSION_NEWEST
 from ledger.models import carbon, emodel, energy
-from ledger.rules.record_checks_in_c import integer_fields_of
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.streaming_session import (
     AudioCodec,
@@ -54,6 +57,24 @@ RULES = RuleSet(default_rule_set_pin("lifecycle", VERSION_NEWEST), carbon_basis=
 SETUP_MS, MINUTE_MS = 1_767_225_600_000, 60_000
 NO_QUANTITIES = {"setup_ms", "answer_ms", "end_ms", "sip_code", "q850_cause", "codec"}
 """Moments, which the record window limits, and codes."""
+
+
+def integer_fields_of(kind: type[Wire], path: str = "") -> Iterator[tuple[str, tuple[int, int, int]]]:
+    """Yield each integer field of a type: its path, its minimum and maximum, and whether it may be null."""
+    hints = get_type_hints(kind, include_extras=True)
+    for name in kind.__struct_fields__:
+        options: tuple[Any, ...] = get_args(hints[name])
+        is_nullable = NoneType in options
+        hint = options[0] if is_nullable else hints[name]
+        if isinstance(hint, type) and issubclass(hint, Wire):
+            yield from integer_fields_of(hint, f"{path}{name}.")
+        elif isinstance(hint, type) and issubclass(hint, IntEnum):
+            yield path + name, (int(min(hint)), int(max(hint)), is_nullable)
+        elif get_origin(hint) is Annotated and get_args(hint)[0] is int:
+            metas = [meta for meta in get_args(hint)[1:] if isinstance(meta, Meta)]
+            least = max(int(meta.ge) for meta in metas if meta.ge is not None)
+            most = min(int(meta.le) for meta in metas if meta.le is not None)
+            yield path + name, (least, most, is_nullable)
 
 
 def qualities() -> Iterator[Quality | None]:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from ledger.cdr import AudioBand, MosKind, Observer, Quality, QualityMethod, Reading
 from ledger.models import freeswitch_mos, rtpengine10_mos, rtpengine13_mos
 from ledger.rules import limits
-from ledger.rules.mos_limits import check_mos
+from ledger.rules.mos_limits import MosLimits
 from tests.ledger.models.published_formulas import FORMULAS, voipmonitor
 
 DEFAULTS = limits.MODULE.defaults
@@ -40,7 +40,7 @@ def test_mos_of_every_known_formula_passes_the_limits(formula: Any) -> None:
             for jitter in (0, 10, 50, 100):
                 mos_milli = round(1000 * formula(rtt, jitter, loss))
                 mean = Reading(mos_milli, 1000 * rtt, 1000 * jitter, 10_000 * loss, 0)
-                assert check_mos(quality_of(QualityMethod.MEASURED, mean, kind=kind), DEFAULTS) is None
+                assert MosLimits(DEFAULTS).check(quality_of(QualityMethod.MEASURED, mean, kind=kind)) is None
 
 
 def test_freeswitch_mos_passes_the_limits() -> None:
@@ -50,7 +50,7 @@ def test_freeswitch_mos_passes_the_limits() -> None:
         rating = freeswitch_mos.rate(received, lost)
         assert rating is not None
         mean = Reading(rating[1], 0, 0, 1_000 * lost, 0)
-        assert check_mos(quality_of(QualityMethod.FREESWITCH, mean), DEFAULTS) is None
+        assert MosLimits(DEFAULTS).check(quality_of(QualityMethod.FREESWITCH, mean)) is None
 
 
 WAYS = [
@@ -78,4 +78,4 @@ def test_the_mean_of_any_reports_of_rtpengine(way: Any, data: st.DataObject) -> 
         *(sum(getattr(r, f) for r in readings) // (len(readings) * step) * step for f, step in steps.items()), 0
     )
     worst = min(readings, key=lambda reading: reading.mos_milli)
-    assert check_mos(quality_of(method, mean, band=band, worst=worst), DEFAULTS) is None
+    assert MosLimits(DEFAULTS).check(quality_of(method, mean, band=band, worst=worst)) is None

@@ -102,7 +102,7 @@ def test_wider_models_are_recomputed_exactly(monkeypatch, scale, method, band):
     codec = Codec(900, "wide", "plc", 20_000, 12_000, 15_000, 0, 16_000, letter, "A")
     monkeypatch.setattr(mos_method_rules, "CODECS", {900: codec})
     model = mos_method_rules._emodel(method, "G.107.x", band, letter, partial(emodel_wide.rate, scale))
-    check = mos_method_rules._compile_emodel(model)
+    check = mos_method_rules._EmodelRules(model).check
     one = {"lost": 30, "expected": 3_000, "loss_events": 30, "one_way_us": 150_000}
     r_milli, mos_milli = emodel_wide.rate(scale, 12_000, 15_000, **one)
     quality = quality_of(method, Reading(mos_milli, 0, 0, 10_000, 0), 3_000, 30, r_milli)

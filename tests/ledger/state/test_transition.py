@@ -24,13 +24,13 @@ from ledger.block import (
     Totals,
     bitmap_indexes,
     block_id_of,
-    totals_of,
     void_bitmap,
 )
 from ledger.cdr import CallRecord, record_key_of
 from ledger.codec import decode_each, encode
 from ledger.errors import InvalidBlock, UnusableTransaction
 from ledger.genesis import Genesis, GenesisMember, MemberKey, Role, chain_id_of
+from ledger.record_summary import totals_of
 from ledger.state import transition
 from ledger.state.record_index import Overlay, RecordIndex, RecordsOnBranch
 from ledger.state.state import State, genesis_state

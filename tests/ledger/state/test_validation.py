@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.block import EMPTY_TOTALS, MosTotal, Totals, totals_of
+from ledger.block import EMPTY_TOTALS, MosTotal, Totals
 from ledger.cdr import (
     RECORD_BYTES_MAX,
     SIMPLIFIED_SINCE,
@@ -39,6 +39,7 @@ from ledger.errors import (
     UnusableTransaction,
 )
 from ledger.genesis import Role
+from ledger.record_summary import record_keys, totals_of
 from ledger.rules.base import Violation
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.state.block_eligibility import BlockTransactionChecker, check_for_block, member_limits_in_block
@@ -52,7 +53,6 @@ from ledger.state.validation import (
     RecordKeysOfMinute,
     check_records,
     check_transaction,
-    record_keys,
 )
 from ledger.state_entries import KeyEntry, KeyStatus
 from ledger.storage.store import MemoryStore

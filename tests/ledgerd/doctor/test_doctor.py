@@ -361,6 +361,7 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Level, str, str]]]] = {
     ),
     "is banned": ({"status": {"banned_by": ("beta",)}}, [(Level.WARN, "links", "delta")]),
     "keeps reconnecting": ({"status": {"reconnecting_peers": ("beta",)}}, [(Level.WARN, "links", "delta")]),
+    "uncompiled rules": ({"status": {"why_uncompiled": "the source has changed"}}, [(Level.WARN, "versions", "delta")]),
     "slow votes": ({"status": {"slow_votes": SlowVotes(1_600, 2, 20, "nodes")}}, [(Level.WARN, "slots", "delta")]),
     "a full link": ({"status": {"full_links": ("beta",)}}, [(Level.WARN, "links", "delta")]),
     "loss with cubic": ({"peers": lossy_peers("cubic", 20)}, [(Level.WARN, "links", "delta")]),

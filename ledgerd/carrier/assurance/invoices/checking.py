@@ -16,7 +16,7 @@ import msgspec
 
 from ledger.cdr import read_records
 from ledger.errors import ConfigError, StoreError
-from ledger.state.validation import record_keys
+from ledger.record_summary import record_keys
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.errors import NotFound, ServiceDown
 from ledgerd.base.runtime.clock import now_ms

@@ -47,10 +47,10 @@ from ledger.partner_references import (
     secret_at,
     secret_for_references,
 )
+from ledger.record_summary import record_keys
 from ledger.state.agreements import Agreement, EncryptedMessage
 from ledger.state.statements import StatementDigest
 from ledger.state.transition import block_time_ms
-from ledger.state.validation import record_keys
 from ledger.transaction import Kind, Transaction, tx_id_of
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock

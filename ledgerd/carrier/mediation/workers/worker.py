@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from ledger.errors import LedgerError, PeerError
-from ledgerd.base.runtime.c_modules import log_missing_modules
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.process.service_manager import report_ready
 from ledgerd.base.runtime.python_process import run_main
+from ledgerd.base.runtime.uncompiled_rules import log_if_uncompiled
 from ledgerd.carrier.mediation.workers.connection import Session
 from ledgerd.carrier.mediation.workers.enrolment import read_service_link
 from ledgerd.carrier.mediation.workers.messages import (
@@ -150,7 +150,7 @@ def run_worker(home: Path) -> int:
     """Work until SIGTERM or SIGINT; return the exit status. Raises LedgerError if the worker cannot start."""
     read_service_link(home)
     import_aiokafka()
-    log_missing_modules("ledgerd")
+    log_if_uncompiled("ledgerd")
     signal.signal(signal.SIGHUP, signal.SIG_DFL if sys.stderr.isatty() else signal.SIG_IGN)
 
     async def work_until_signal() -> int:

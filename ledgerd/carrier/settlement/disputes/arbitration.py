@@ -17,9 +17,9 @@ from ledger.errors import ConfigError, EncodingError, InvalidProof
 from ledger.genesis import Genesis, chain_id_of
 from ledger.partner_references import ReferenceTokens, read_references
 from ledger.readable_json import from_readable, parse_json, to_readable
+from ledger.record_summary import record_keys
 from ledger.state.agreements import EncryptedMessage
 from ledger.state.disputes import DisputeStep, Step, award_digest
-from ledger.state.validation import record_keys
 from ledger.state_entries import AgreementEntry, DisputeEntry, DisputeStage, DisputeState, KeyEntry
 from ledger.texts import Setting
 from ledger.transaction import tx_id_of

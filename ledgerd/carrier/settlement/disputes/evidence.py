@@ -20,9 +20,9 @@ from ledger.codec import Bytes32, Bytes64, Wire, decode, encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.partner_references import ReferenceSecret, read_references
 from ledger.readable_json import from_readable, to_readable
+from ledger.record_summary import record_keys
 from ledger.state.agreements import EncryptedMessage
 from ledger.state.disputes import DisputeStep
-from ledger.state.validation import record_keys
 from ledger.state_entries import Day
 from ledger.texts import Setting, Text
 from ledger.transaction import Envelope

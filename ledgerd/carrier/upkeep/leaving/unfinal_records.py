@@ -7,7 +7,7 @@ from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
 from ledger.cdr import CallRecord, read_records
-from ledger.state.validation import record_keys
+from ledger.record_summary import record_keys
 from ledger.transaction import Kind, Transaction
 from ledger.util.time_units import MINUTE_MS
 

@@ -18,8 +18,8 @@ from ledger.cdr import read_records
 from ledger.crypto import key_id_of
 from ledger.errors import LedgerError
 from ledger.readable_json import to_readable
+from ledger.record_summary import record_keys
 from ledger.state.record_pages import KEY_BYTES
-from ledger.state.validation import record_keys
 from ledger.state_entries import KeyEntry
 from ledger.storage.store import KeySpace, Store, record_keys_key
 from ledger.transaction import Kind

@@ -1,15 +1,13 @@
-"""Columns of the table of final records, and the conversion of records to rows.
+"""Columns of the table of final records; ``rows`` computes their values.
 
 Source: docs/settle/records.md, "Columns".
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from enum import IntEnum
-from typing import Any, Final
+from typing import Final
 
-from ledger.block import BodyItem, is_void
 from ledger.cdr import (
     AudioBand,
     EnergyBoundary,
@@ -20,17 +18,8 @@ from ledger.cdr import (
     ReleasedBy,
     Service,
 )
-from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS
 from ledger.streaming_session import DeliveryMethod, LiveOrOnDemand, StreamMethod
-from ledger.transaction import Kind
-from ledgerd.node.core.monitoring.lean_records import (
-    LeanEnergy,
-    LeanQuality,
-    LeanStream,
-    decode_record,
-    decode_transaction,
-)
 
 TABLE_FORMAT: Final = 5
 """Version of the table's format. Increase it when columns or conversions change, so that older tables are rebuilt."""
@@ -180,113 +169,6 @@ EXPORTED_COLUMNS: Final = {
     "stream_mos_method": "stream_mos_method",
 }
 """SQL expression for each column of exported files, with everyday units, and times that spreadsheets understand."""
-
-
-_NAMES: Final = [{int(member): member.name.lower() for member in kind} for kind in ENUMERATIONS.values()]
-_SERVICE, _LEG, _RELEASED_BY, _METHOD, _KIND, _BAND, _ENERGY_METHOD, _BOUNDARY = _NAMES[:8]
-_CONTENT, _DELIVERY, _STREAM_METHOD = _NAMES[8:]
-NATIVE_NAMES: Final = tuple(
-    tuple(names.get(value, "").encode() for value in range(max(names) + 1)) for names in _NAMES[:8]
-)
-"""Names of the values of the first eight ``ENUMERATIONS``, for the C module, which makes the rows of calls."""
-_NO_QUALITY: Final = (None,) * 8
-_NO_ENERGY: Final = (None,) * 8
-_NO_STREAM: Final = (None,) * 13
-
-
-def transaction_rows(raw: bytes, item: BodyItem, position: int) -> Iterator[tuple[Any, ...]]:
-    """Yield a table row for each record of an encoded transaction.
-
-    item: the transaction's entry in its block. position: the position of the first record. Raises msgspec.MsgspecError
-    for invalid bytes.
-    """
-    transaction = decode_transaction(raw)
-    if transaction.envelope.kind != Kind.RECORDS:
-        return
-    tx_id = item.tx_id.hex()
-    member_id = transaction.envelope.member_id
-    void = item.void_bitmap
-    for index, encoded in enumerate(transaction.items):
-        record = decode_record(encoded)
-        counts: bool | None = not (void and is_void(void, index))
-        if counts and record.is_users:
-            counts = None
-        yield (
-            position + index,
-            tx_id,
-            index,
-            counts,
-            member_id,
-            _SERVICE[record.service],
-            _LEG[record.leg],
-            record.setup_ms,
-            record.answer_ms,
-            record.end_ms,
-            record.sip_code,
-            record.q850_cause,
-            _RELEASED_BY[record.released_by],
-            record.codec,
-            record.packets_sent,
-            record.packets_received,
-            record.octets_sent,
-            record.octets_received,
-            *(_quality_values(record.quality) if record.quality is not None else _NO_QUALITY),
-            *(_energy_values(record.energy) if record.energy is not None else _NO_ENERGY),
-            record.added.hex() if isinstance(record.added, bytes) else None,
-            *(_stream_values(record.added) if isinstance(record.added, LeanStream) else _NO_STREAM),
-        )
-
-
-def _quality_values(quality: LeanQuality) -> tuple[Any, ...]:
-    mean = quality.mean
-    return (
-        _METHOD[quality.method],
-        _KIND[quality.kind],
-        _BAND[quality.band],
-        mean.mos_milli,
-        quality.r_milli,
-        mean.loss_ppm,
-        mean.jitter_us,
-        mean.rtt_us,
-    )
-
-
-def _energy_values(energy: LeanEnergy) -> tuple[Any, ...]:
-    return (
-        _ENERGY_METHOD[energy.method],
-        _BOUNDARY[energy.boundary],
-        energy.device_mj,
-        energy.network_mj,
-        divide_half_up(energy.server_mj * energy.pue_milli, 1_000),
-        energy.grid_zone,
-        energy.intensity_mg_per_kwh,
-        energy.co2_ug,
-    )
-
-
-def _stream_values(stream: LeanStream) -> tuple[Any, ...]:
-    video = stream.video
-    stalls = stream.stalls
-    quality = stream.quality
-    # 0 means that a bit rate or height is unknown. It is stored as null, so that means of the column are right.
-    rated = [version for version in video if version.kbps]
-    seen_ms = sum(version.played_ms for version in rated)
-    kbps = divide_half_up(sum(version.kbps * version.played_ms for version in rated), seen_ms) if seen_ms else None
-    return (
-        _CONTENT[stream.content],
-        _DELIVERY[stream.delivery],
-        stream.played_ms,
-        stalls.count if stalls is not None else None,
-        stalls.total_ms if stalls is not None else None,
-        stream.switches,
-        kbps,
-        min((version.kbps for version in rated), default=None),
-        max((version.kbps for version in rated), default=None),
-        (max(video, key=lambda version: version.played_ms).height_px or None) if video else None,
-        stream.audio_kbps or None,
-        _STREAM_METHOD[quality.method] if quality is not None else None,
-        quality.mos_milli if quality is not None else None,
-    )
 
 
 def make_types_sql() -> str:

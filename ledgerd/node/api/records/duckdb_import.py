@@ -4,25 +4,25 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator
-from functools import cache
-from itertools import islice
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from ledger.block import BodyItem
-from ledger.errors import StoreDamaged
-from ledger.genesis import VERSION_NEWEST
-from ledger.rules import record_checks_in_c
-from ledger.rules.user_records import USER_RECORD_PREFIX
+from ledger.cdr import read_records
+from ledger.codec import VERSION_MAX
+from ledger.compiled import load_compiled
+from ledger.errors import EncodingError, StoreDamaged
+from ledger.transaction import Kind
 from ledgerd.base.tables.sql import quote_sql
-from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS, NATIVE_NAMES, transaction_rows
+from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS
+from ledgerd.node.api.records.rows import Row, RowList, add_rows
+from ledgerd.node.core.monitoring.lean_records import decode_transaction
 
-ROW_BATCH_SIZE: Final = 100
-"""Number of rows that Python encodes before other threads can run. It takes a third of a millisecond."""
-GROUP_BYTES: Final = 50_000
-"""Size of the transactions whose rows are encoded before other threads can run, unless Python has to encode more."""
+ROW_BATCH_SIZE: Final = 250
+"""Number of rows that are made before other threads can run. It takes a quarter of a millisecond, or two uncompiled."""
 BUFFER_BYTES: Final = 1_000_000
 """DuckDB reads this much at a time. Its default of 32 MB leaves no memory for the records of a large block."""
 
@@ -40,61 +40,80 @@ def read_rows_sql(path: Path) -> str:
 
 def encode_rows(height: int, items: Iterable[BodyItem], transactions: Iterable[bytes | None]) -> Iterator[bytes]:
     """Yield the rows of a block's records as CSV, some at a time. Raises StoreDamaged."""
-    plan = _native_plan()
     position = height << BLOCK_BITS
-    for group in _split(zip(items, transactions, strict=True)):
-        # The C module does not know users' records, and leaves a transaction that it is not given to Python.
-        raws = [None if raw is None or USER_RECORD_PREFIX in raw else raw for _, raw in group]
-        ids = [item.tx_id for item, _ in group]
-        bitmaps = [item.void_bitmap for item, _ in group]
-        index = 0
-        while index < len(group):
-            if plan is not None:
-                rows, index, position = record_checks_in_c.encode_csv_rows(
-                    plan, NATIVE_NAMES, raws, ids, bitmaps, begin=index, position=position
-                )
-                yield rows
-            for item, raw in group[index : index + 1]:
-                for rows in _encode_transaction(raw, item, position):
-                    yield rows
-                    position += rows.count(b"\n")
-                index += 1
-        # Release Python's lock, for which the event loop may be waiting: it would wait another 5 ms.
-        time.sleep(0)
-
-
-def _split(pairs: Iterable[tuple[BodyItem, bytes | None]]) -> Iterator[list[tuple[BodyItem, bytes | None]]]:
-    """Yield transactions in groups of about GROUP_BYTES."""
-    group = []
-    size = 0
-    for pair in pairs:
-        group.append(pair)
-        size += len(pair[1] or b"")
-        if size >= GROUP_BYTES:
-            yield group
-            group = []
-            size = 0
-    if group:
-        yield group
-
-
-def _encode_transaction(raw: bytes | None, item: BodyItem, position: int) -> Iterator[bytes]:
-    """Yield the rows of a transaction's records as CSV, some at a time, without the C module. Raises StoreDamaged."""
-    where = f"transaction {item.tx_id.hex()}"
-    if raw is None:
-        raise StoreDamaged("a final transaction is missing", where=where)
-    try:
-        rows = transaction_rows(raw, item, position)
-        while chunk := list(islice(rows, ROW_BATCH_SIZE)):
-            # No value contains a bracket or comma.
-            yield msgspec.json.encode(chunk)[2:-2].replace(b"],[", b"\n").replace(b",null", b",") + b"\n"
-            if len(chunk) == ROW_BATCH_SIZE:
+    unpaused_rows = 0
+    for item, raw in zip(items, transactions, strict=True):
+        member_id, encoded = _open_transaction(raw, item)
+        for first in range(0, len(encoded), ROW_BATCH_SIZE):
+            batch = encoded[first : first + ROW_BATCH_SIZE]
+            yield _encode_batch(batch, first, member_id, item, position)
+            unpaused_rows += len(batch)
+            if unpaused_rows >= ROW_BATCH_SIZE:
+                # Release Python's lock, for which the event loop may be waiting: it would wait another 5 ms.
                 time.sleep(0)
+                unpaused_rows = 0
+        position += len(encoded)
+
+
+def transaction_rows(raw: bytes, item: BodyItem, position: int) -> list[Row]:
+    """Return a table row for each record of an encoded transaction. Raises StoreDamaged.
+
+    item: the transaction's entry in its block. position: the position of the first record.
+    """
+    member_id, encoded = _open_transaction(raw, item)
+    return _make_rows(encoded, 0, member_id, item, position) if encoded else []
+
+
+def _open_transaction(raw: bytes | None, item: BodyItem) -> tuple[str, list[bytes]]:
+    """Return the member of a transaction and its encoded records, of which other kinds have none."""
+    if raw is None:
+        raise StoreDamaged("a final transaction is missing", where=f"transaction {item.tx_id.hex()}")
+    try:
+        transaction = decode_transaction(raw)
     except msgspec.MsgspecError as error:
-        raise StoreDamaged(f"cannot be read: {error}", where=where) from None
+        raise _unreadable(item, error) from None
+    return transaction.envelope.member_id, transaction.items if transaction.envelope.kind == Kind.RECORDS else []
 
 
-@cache
-def _native_plan() -> record_checks_in_c.Plan | None:
-    """Return the plan by which the C module decodes records, without checking any rules; None without a C module."""
-    return record_checks_in_c.compile_rules_for_c({}, (), version=VERSION_NEWEST)
+def _encode_batch(encoded: list[bytes], first: int, member_id: str, item: BodyItem, position: int) -> bytes:
+    """Return the rows of a transaction's records from the index ``first`` on, as CSV."""
+    if (views := load_compiled("views")) is not None:
+        with suppress(views.Unreadable, OverflowError):
+            records = views.read_views(encoded, VERSION_MAX)
+            writer = load_compiled("csv_writer").CsvWriter()
+            load_compiled("rows").add_rows(
+                writer,
+                records,
+                first,
+                tx_id=item.tx_id.hex(),
+                member_id=member_id,
+                void_bitmap=item.void_bitmap,
+                position=position,
+            )
+            csv: bytes = writer.to_csv()
+            return csv
+    rows = _make_rows(encoded, first, member_id, item, position)
+    # No value contains a bracket or comma.
+    return msgspec.json.encode(rows)[2:-2].replace(b"],[", b"\n").replace(b",null", b",") + b"\n"
+
+
+def _make_rows(encoded: list[bytes], first: int, member_id: str, item: BodyItem, position: int) -> list[Row]:
+    try:
+        records = read_records(encoded)
+    except EncodingError as error:
+        raise _unreadable(item, error) from None
+    rows = RowList()
+    add_rows(
+        rows,
+        records,
+        first,
+        tx_id=item.tx_id.hex(),
+        member_id=member_id,
+        void_bitmap=item.void_bitmap,
+        position=position,
+    )
+    return rows.rows
+
+
+def _unreadable(item: BodyItem, error: Exception) -> StoreDamaged:
+    return StoreDamaged(f"cannot be read: {error}", where=f"transaction {item.tx_id.hex()}")

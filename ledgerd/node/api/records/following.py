@@ -27,7 +27,7 @@ from ledgerd.intake.cdr.account_tags import account_tag
 from ledgerd.node.api.chain.waiting import wait_for_chain
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.node.api.query_parameters import number_in
-from ledgerd.node.api.records.columns import transaction_rows
+from ledgerd.node.api.records.duckdb_import import transaction_rows
 from ledgerd.node.backup.restored_height import read_restored_height
 from ledgerd.node.core.final_blocks import read_final_blocks
 

@@ -188,6 +188,7 @@ class NodeStatus:
         failed_jobs: the background jobs whose last attempt failed.
         disk_sync_ms: the median duration of the latest durable writes; 0 if there were none in two minutes.
         slow_votes: why producers leave slots empty; None if votes arrive in time.
+        why_uncompiled: why the rules run uncompiled, and more slowly; empty if they are compiled.
     """
 
     version: str
@@ -240,3 +241,4 @@ class NodeStatus:
     first_height: int = 1
     backfill: BackfillStatus | None = None
     slow_votes: SlowVotes | None = None
+    why_uncompiled: str = ""

@@ -15,14 +15,11 @@ from msgspec.structs import replace
 
 from ledger.errors import StoreDamaged, WorkInterrupted
 from ledger.genesis import Genesis
-from ledger.rules import record_checks_in_c
 from ledgerd.audit.chain import auditor, prechecks, read_ahead
 from ledgerd.audit.chain.prechecks import (
     Prechecker,
     PrecheckResult,
     PrecheckTask,
-    StartedCheck,
-    TransactionWithKey,
 )
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.audit.chain.report import AuditReport
@@ -60,45 +57,6 @@ def test_parallel_audit_of_a_tampered_export_matches_the_serial_report(name: str
     report = audit(parts.to_source(), parts.genesis)
     assert place(report) == (height, field)
     assert report.to_json() == audit(parts.to_source(), parts.genesis, jobs=1).to_json()
-
-
-@pytest.mark.skipif(not record_checks_in_c.IS_NATIVE, reason="no C compiler, or no headers of OpenSSL")
-@pytest.mark.parametrize("name", list(CHANGES)[::4])
-def test_audit_with_native_threads_matches_the_serial_report(
-    name: str, parts: Parts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """They check transactions of many records; here, all that they can."""
-    found: list[TransactionWithKey | None] = []
-    finish = StartedCheck.finish
-    monkeypatch.setattr(prechecks, "PARALLEL_BYTES_MIN", 1)
-    monkeypatch.setattr(StartedCheck, "finish", lambda *asked: found.append(finish(*asked)) or found[-1])
-    change, height, field = CHANGES[name]
-    change(parts)
-    report = audit(parts.to_source(), parts.genesis)
-    assert place(report) == (height, field)
-    assert any(found) or not report.blocks
-    assert report.to_json() == audit(parts.to_source(), parts.genesis, jobs=1).to_json()
-
-
-@pytest.mark.skipif(not record_checks_in_c.IS_NATIVE, reason="no C compiler, or no headers of OpenSSL")
-def test_signatures_of_natively_checked_transactions_are_batch_verified(
-    parts: Parts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """They are not left to the audit, which has enough to do in order."""
-    claimed: list[bytes] = []
-    check = Prechecker.check
-
-    def noted(prechecker: Prechecker, task: PrecheckTask) -> PrecheckResult:
-        found = check(prechecker, task)
-        verified = {one.digest for one in found.signatures}
-        claimed.extend(one.digest for one in task.claims if one.digest in verified)
-        return found
-
-    monkeypatch.setattr(prechecks, "PARALLEL_BYTES_MIN", 1)
-    monkeypatch.setattr(Prechecker, "check", noted)
-    report = audit(parts.to_source(), parts.genesis)
-    assert report.ok
-    assert 0 < len(claimed) == len(set(claimed)) <= report.transactions
 
 
 @pytest.mark.parametrize("name", list(CONTENTS)[::4])

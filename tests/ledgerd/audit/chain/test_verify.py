@@ -11,11 +11,12 @@ import msgspec
 import pytest
 
 from consensus.election import elect
-from ledger.block import BodyItem, Certificate, SealedHeader, block_id_of, body_root, totals_of
+from ledger.block import BodyItem, Certificate, SealedHeader, block_id_of, body_root
 from ledger.cdr import CallRecord
 from ledger.codec import decode, encode
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, chain_id_of
+from ledger.record_summary import totals_of
 from ledger.rules.ruleset import RuleSet
 from ledger.state.state import genesis_state
 from ledger.storage.store import MemoryStore

@@ -20,7 +20,6 @@ from ledger.rules.ruleset import read_vectors
 from ledger.rules.written_rule_compiler import (
     FIELDS,
     check_written_rules,
-    compile_for_encoded_records,
     compile_written_rule,
 )
 from ledger.state_entries import RuleEffect, WrittenRule
@@ -98,14 +97,11 @@ def agree(text: str, records: list[bytes]) -> bool:
     assert (here is None) == (there is None), text
     if here is None or there is None:
         return False
-    is_any_matched = compile_for_encoded_records([WrittenRule("r", RuleEffect.REFUSE, text)])
     for raw in records:
         violation = here([read_record(raw)])
         record = decode_there(raw, CALL_RECORD)
         assert (violation is not None) == there.is_true(record), (text, record)
         assert violation is None or violation.field == there.fields[0]
-        # The C module's callback, which gets no streaming sessions.
-        assert record.version == 3 or is_any_matched([raw]) == there.is_true(record), (text, record)
     return True
 
 

@@ -31,9 +31,9 @@ from ledger.partner_references import (
     secret_on_day,
 )
 from ledger.readable_json import to_readable
+from ledger.record_summary import record_keys
 from ledger.state import agreements, disputes, statements
 from ledger.state.governance_payloads import TransactionContext
-from ledger.state.validation import record_keys
 from ledger.state_entries import DisputeRules, KeyEntry, KeyStatus, MemberEntry, OverdueOutcome
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledger.util.time_units import DAY_MS

@@ -19,8 +19,9 @@ from ledger.codec import decode, decode_each
 from ledger.crypto import PrivateKey, hash_of
 from ledger.errors import AllowanceExceeded, LedgerError, RuleViolation, UnusableTransaction
 from ledger.genesis import Candidate, Delegation, Genesis, GenesisMember, MemberKey, Parameters, Role, chain_id_of
+from ledger.record_summary import record_keys
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
-from ledger.state.validation import CheckedTransaction, check_transaction, record_keys
+from ledger.state.validation import CheckedTransaction, check_transaction
 from ledger.state_entries import KeyEntry
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.base.http.errors import problem_of, status_of

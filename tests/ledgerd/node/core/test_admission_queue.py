@@ -148,7 +148,7 @@ async def test_transactions_needed_by_a_block_are_checked_first(
 
 async def test_a_large_transaction_that_python_checks_holds_up_no_other_work(raws, monkeypatch) -> None:
     """Each turn applies the rules to a chunk of its records, and a submission need not wait for the last one."""
-    monkeypatch.setattr(validation, "split_transaction", lambda _raw: None)
+    monkeypatch.setattr(validation, "summarise_if_valid", lambda *_: None)
     items = [encode(make_record(call, now_ms())) for call in range(100, 700)]
     large = Place().world.pack(1, items, now_ms())
     queue, counts, are_all_valid = node_of(raws).driver._admission_queue, [], RuleSet.are_all_valid

@@ -11,10 +11,10 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from harness.synthetic_records import Traffic, generate_records
 
-from ledger.block import totals_of
 from ledger.cdr import record_key_of
 from ledger.codec import encode
 from ledger.readable_json import to_readable
+from ledger.record_summary import totals_of
 from ledger.storage.store import KeySpace, WriteBatch
 from ledger.transaction import tx_id_of
 from ledgerd.node.api.app import make_app

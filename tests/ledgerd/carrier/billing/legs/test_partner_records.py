@@ -13,7 +13,7 @@ from ledger.cdr import CallRecord, LinkedRecord
 from ledger.codec import ZERO32, encode
 from ledger.crypto import PrivateKey
 from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens, make_references
-from ledger.state.validation import record_keys
+from ledger.record_summary import record_keys
 from ledger.transaction import make_transaction, tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock

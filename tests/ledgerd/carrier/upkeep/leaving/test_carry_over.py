@@ -11,7 +11,7 @@ from ledger.codec import decode, encode
 from ledger.commitment import PRIVATE_FIELDS, make_private_part
 from ledger.errors import ConfigError
 from ledger.readable_json import from_readable
-from ledger.state.validation import record_keys
+from ledger.record_summary import record_keys
 from ledger.transaction import Kind, Transaction, tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.billing.postings.lines import balances

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from ledger.block import BodyItem
 from ledger.codec import encode
 from ledger.streaming_session import Shown, VideoCodec
-from ledgerd.node.api.records.columns import COLUMNS, transaction_rows
+from ledgerd.node.api.records.columns import COLUMNS
+from ledgerd.node.api.records.duckdb_import import transaction_rows
 from tests.integration.api_node import sign
 from tests.ledger.stream_samples import good_stream
 

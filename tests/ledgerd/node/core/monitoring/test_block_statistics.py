@@ -9,10 +9,11 @@ from harness.synthetic_records import Traffic, generate_records
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.block import Totals, totals_of, void_bitmap
+from ledger.block import Totals, void_bitmap
 from ledger.cdr import CallRecord, talk_ms
 from ledger.codec import encode
 from ledger.models.rounding import divide_half_up
+from ledger.record_summary import totals_of
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.node.core.monitoring.block_statistics import (
     HOURS_KEPT,

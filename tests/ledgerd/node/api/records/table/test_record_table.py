@@ -20,7 +20,6 @@ from ledger.errors import ArchiveUnavailable, StoreDamaged, StoreError
 from ledger.storage.store import WriteBatch
 from ledger.util.time_units import DAY_MS
 from ledgerd.node.api.records import duckdb_import
-from ledgerd.node.api.records.columns import transaction_rows
 from ledgerd.node.api.records.table import catalogue, connections, partitions, record_table, upkeep
 from ledgerd.node.api.records.table.record_table import LEGACY_DATABASE, RecordTable
 from ledgerd.node.api.records.table.updates import share_beside
@@ -241,8 +240,8 @@ async def test_an_unreachable_archive_leaves_no_hidden_gap(history, tmp_path, mo
 
 
 async def test_records_that_do_not_match_their_header_are_not_added(history, tmp_path, monkeypatch):
-    monkeypatch.setattr(duckdb_import, "_native_plan", lambda: None)
-    monkeypatch.setattr(duckdb_import, "transaction_rows", lambda *args: iter(list(transaction_rows(*args))[1:]))
+    encode_batch = duckdb_import._encode_batch
+    monkeypatch.setattr(duckdb_import, "_encode_batch", lambda *args: encode_batch(*args).partition(b"\n")[2])
     with closing(RecordTable(history.node.store, history.node.genesis, tmp_path)) as table:
         with pytest.raises(StoreDamaged, match="do not match the block headers"):
             settle(table, Upkeep(table))
