@@ -50,3 +50,14 @@ def test_a_backdated_longer_code_needs_one_acceptance(alpha):  # noqa: F811
     assert obstacles(DAYS[1]) == [("shortened", "1")]
     close(DAYS[1], missing=1)
     assert obstacles(DAYS[2]) == []
+
+
+def test_a_call_that_has_kept_only_three_digits_is_found_too(alpha):  # noqa: F811
+    """No code was longer when it was erased."""
+    alpha.deliver([Call(0, MIDNIGHT_S + 600, 60, ERASED)], "live")
+    alpha.command("erase", ERASED, "--reason", "letter")
+    rates = CENTS_A_MINUTE["beta"] | {"442079460": 30}
+    alpha.request("POST", "/v1/partners/beta/rates", {"prices": deck(rates), "first_day": str(DAY)})
+    alpha.advance(90)
+    alpha.wait_until_idle()
+    assert [each["kind"] for each in alpha.request("GET", f"{STATEMENTS}/{DAY}")["obstacles"]] == ["shortened"]

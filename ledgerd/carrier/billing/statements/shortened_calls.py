@@ -26,7 +26,6 @@ from ledgerd.rating.schedule.rates import Tariff
 from ledgerd.rating.schedule.store import Schedule
 from ledgerd.rating.schedule.tariff_rates import TariffRates
 
-_ERASED_DIGITS_MAX: Final = 4
 _CALLS: Final = """SELECT place, direction, coalesce(product, ''), prefix, billed_ms,
         seen.answer_ms + coalesce(seen.shift_ms, 0), seconds_ours, origin
     FROM book.call_row JOIN book.seen ON place = record_ours AND seen.partner = call_row.partner
@@ -96,9 +95,11 @@ def _select_extended(calls: Sequence[_ErasedCall], rates: TariffRates, known: Ta
     if not any(number not in known.uploads and upload.from_ms <= last_ms for number, upload in rates.uploads.items()):
         return
     kept = {call.digits for call in calls}
+    # A call keeps no more digits than the longest code had, which may be only the country code.
+    lengths = set(map(len, kept))
     longer = defaultdict[str, set[str]](set)
     for code in rates.prefixes():
-        for digits in kept.intersection(code[:-count] for count in range(1, _ERASED_DIGITS_MAX + 1)):
+        for digits in kept.intersection(code[:length] for length in lengths if length < len(code)):
             longer[digits].add(code)
     codes = set[str]().union(*longer.values())
     # If the number had begun with a code that was known, its erasure would have kept these digits.
