@@ -46,6 +46,8 @@ class AnnounceRequest(Struct, forbid_unknown_fields=True):
     """Also return the callee's registered address. This can take up to 300 ms."""
     to: str = ""
     """The URI in the `To` header, if its number differs from the callee's. The signature then covers that number."""
+    late: bool = False
+    """The call was sent without a response. If the node did get an earlier request for it, the call keeps that id."""
 
 
 class VerdictRequest(Struct, forbid_unknown_fields=True):

@@ -239,6 +239,8 @@ class SubscriptionRequest(Struct, forbid_unknown_fields=True):
     """Whether the client screens calls. If true, proxies wait up to 20 ms for it to accept or reject each call."""
     rings: bool = False
     """Whether the client is a browser phone. If true, earlier such streams of the number get the event `moved`."""
+    states: bool = False
+    """Send a `snapshot` of the user's recent calls, and then a call's whole `state` whenever it changes."""
 
 
 class UserDecisionRequest(Struct, forbid_unknown_fields=True):

@@ -71,7 +71,7 @@ class SentCall(msgspec.Struct, gc=False):
     also_id: str = ""
     """Another member that may get the call: the user is registered there, or the number is ported to it."""
     is_announced: bool = True
-    """False if no node could be reached to announce the call: then a missing report of its arrival proves nothing."""
+    """False if the call was not announced in time: then a missing report of its arrival proves nothing."""
     came_from: bytes = b""
     """For a forwarded call: the id under which it was announced before it was forwarded; empty for other calls."""
 
@@ -146,6 +146,12 @@ class SentCalls:
         callee_tag: short hash of the called number, see ``callee_tag_of``.
         """
         return next((one for one, call in self._ringing_calls_to(callee_tag) if call.caller == caller), b"")
+
+    def find_by_call_id(self, call_id: str, callee: str) -> bytes:
+        """Return the announcement id of the latest ringing call to ``callee`` with this Call-ID; empty if none."""
+        ringing = self._ringing_calls_to(callee_tag_of(callee))
+        matches = [one for one, call in ringing if call.call_id == call_id and call.callee == callee]
+        return matches[-1] if matches and call_id else b""
 
     def add_arrival_member(self, announcement_id: bytes, member_id: str) -> None:
         """Record another member at which a call has arrived, for example because the callee's number is ported."""

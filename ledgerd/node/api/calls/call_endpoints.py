@@ -71,7 +71,7 @@ _FIELDS: Final[dict[type, frozenset[str]]] = {
     kind: frozenset(kind.__struct_fields__) for kind in (AnnounceRequest, VerdictRequest, EventRequest)
 }
 QUERY_FIELDS: Final = {
-    "announce": _FIELDS[AnnounceRequest] - {"locate"},
+    "announce": _FIELDS[AnnounceRequest] - {"locate", "late"},
     "verdict": _FIELDS[VerdictRequest],
     "answered": frozenset[str](),
     "ended": _FIELDS[EventRequest] - {"event"},
@@ -226,7 +226,8 @@ class CallEndpoints:
         digits = self._verification.numbers.digits(call.callee)
         user = await self._find_user(digits, LOCATE_S) if digits and self._find_user else None
         routed = call if user is None else msgspec.structs.replace(call, route=user.address)
-        response = self._announce_now(routed, is_located=user is not None)
+        # No verdict will match a late call, so it is followed like one that goes straight to its user.
+        response = self._announce_now(routed, is_located=user is not None or call.late)
         response.user = None if user is None else numbers.UserLocation(*user)
         response.own = bool(digits) and self._verification.serves(digits or "")
         return response
@@ -242,6 +243,7 @@ class CallEndpoints:
             is_withheld=is_number_withheld(call.privacy),
             to_header=restore_plus(call.to),
             is_located=is_located,
+            is_late=call.late,
         )
         return AnnounceResponse(
             id=result.announcement_id.hex() if result.announcement_id else None,

@@ -45,7 +45,7 @@ def read_ticket(secret: bytes, announcement_id: bytes, ticket: str, *, is_caller
 
 
 class TicketedEvents:
-    """A user's stream of events, with a ticket in the first event of each call."""
+    """A user's stream of events, with a ticket in the first event of each call, and in each state."""
 
     def __init__(self, events: Subscription, secret: bytes, digits: str, public_key: bytes) -> None:
         self._events = events
@@ -56,13 +56,26 @@ class TicketedEvents:
     async def __aiter__(self) -> AsyncIterator[dict[str, Any]]:
         """Yield the events."""
         async for event in self._events:
-            if not self._secret or event["event"] not in {"call", "placed"}:
-                yield event
-                continue
-            is_caller = event["event"] == "placed"
-            other = event["callee" if is_caller else "caller"].removeprefix("+")
-            call = UserCall(self._digits, other, self._public_key, event["at_ms"])
-            yield event | {"ticket": make_ticket(self._secret, bytes.fromhex(event["id"]), call, is_caller=is_caller)}
+            yield self._with_tickets(event) if self._secret else event
+
+    def _with_tickets(self, event: dict[str, Any]) -> dict[str, Any]:
+        match event["event"]:
+            case "call":
+                return self._with_ticket(event, event["caller"], is_caller=False)
+            case "placed":
+                return self._with_ticket(event, event["callee"], is_caller=True)
+            case "state":
+                return event | {"call": self._state_with_ticket(event["call"])}
+            case "snapshot":
+                return event | {"calls": [self._state_with_ticket(state) for state in event["calls"]]}
+        return event
+
+    def _state_with_ticket(self, state: dict[str, Any]) -> dict[str, Any]:
+        return self._with_ticket(state, state["other"], is_caller=state["direction"] == "out")
+
+    def _with_ticket(self, fields: dict[str, Any], other: str, *, is_caller: bool) -> dict[str, Any]:
+        call = UserCall(self._digits, other.removeprefix("+"), self._public_key, fields["at_ms"])
+        return fields | {"ticket": make_ticket(self._secret, bytes.fromhex(fields["id"]), call, is_caller=is_caller)}
 
     def close(self) -> None:
         """End the stream."""

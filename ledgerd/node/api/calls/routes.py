@@ -219,7 +219,7 @@ ROUTES: Final = (
         "listenToCalls",
         "Stream call events for a user's number",
         "Sends `call`, `placed`, `arrived`, `ended`, `moved` and `replaced` events until the registration expires, "
-        "and a comment every 15 seconds.",
+        "and a comment every 15 seconds. With `states`, `snapshot` and `state` replace the first four.",
         body=Content(
             numbers.SubscriptionRequest,
             example={"number": "+442071838750", "challenge": "c4" * 32, "signature": "5e" * 64},

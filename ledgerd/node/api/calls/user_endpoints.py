@@ -82,7 +82,7 @@ async def post_subscription(request: web.Request) -> web.StreamResponse:
         hint = "Register with one of this carrier's nodes first. Only the most recent registration of a number is valid"
         raise Forbidden("the signature does not match the key registered for this number", where="signature", hint=hint)
     challenges.invalidate(challenge, now_ms=steady_ms())
-    events = await node.calls.subscribe(digits, key, message.screens, message.rings)
+    events = await node.calls.subscribe(digits, key, message.screens, message.rings, message.states)
     return await stream_events(request, TicketedEvents(events, request.app[CONTEXT].parts.records_secret, digits, key))
 
 

@@ -153,16 +153,16 @@ class CallClient:
             raise ServiceDown("the call service process is not responding", hint="Check the node's log") from None
 
     async def subscribe(
-        self, digits: str, public_key: bytes, is_screening: bool, rings: bool = False
+        self, digits: str, public_key: bytes, is_screening: bool, rings: bool = False, wants_states: bool = False
     ) -> CallSubscription:
         """Begin to notify the user of a phone number of calls to and from it. Raises LedgerError.
 
-        public_key: the user's key, which was already checked. is_screening, rings: see ``UserSubscriptions.subscribe``.
+        public_key: the user's key, which was already checked. For the others, see ``UserSubscriptions.subscribe``.
         """
         subscription = CallSubscription(self, next(self._subscriptions))
         try:
             await self.request(
-                UserSubscriptions.subscribe, subscription.number, digits, public_key, is_screening, rings
+                UserSubscriptions.subscribe, subscription.number, digits, public_key, is_screening, rings, wants_states
             )
         except BaseException:
             subscription.close()

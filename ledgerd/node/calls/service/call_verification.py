@@ -151,6 +151,7 @@ class CallVerification:
         is_withheld: bool = False,
         to_header: str = "",
         is_located: bool = False,
+        is_late: bool = False,
     ) -> AnnouncementResult:
         """Announce a call to the callee's carrier, before the proxy sends it.
 
@@ -158,15 +159,17 @@ class CallVerification:
         identity: the headers ``Identity`` that the call has. is_withheld: no other carrier is told the caller's number.
         to_header: the URI in ``To``, which the signature names; empty if it is the callee.
         is_located: the proxy is given the address of the called user.
+        is_late: the proxy has sent the call without a response, although this node may have got its request.
         """
         to = self.numbers.digits(callee)
         by = self.numbers.digits(caller)
-        name = secrets.token_bytes(16)
+        known_as = self.sent.find_by_call_id(call_id[:TEXT_MAX], to or "") if is_late else b""
+        name = known_as or secrets.token_bytes(16)
         if to is None and self.numbers.is_emergency(callee):
             return AnnouncementResult(b"", why="emergency calls are not announced")
         # What the fraud detection learns is on the disk.
         is_sensitive = any(self.sensitive.is_listed_party(f"+{digits}") for digits in (by, to) if digits)
-        if self.fraud is not None and to and not is_sensitive:
+        if self.fraud is not None and to and not is_sensitive and not known_as:
             self.fraud.on_call_started(name, by or WITHHELD, to, call_id[:TEXT_MAX])
         numbering = self.numbering()
         call_id_hash = call_id_hash_of(call_id)
@@ -186,7 +189,10 @@ class CallVerification:
         route = route.rpartition("@")[2][:TEXT_MAX]
         call = SentCall(member_id, by or WITHHELD, to or "", call_id[:TEXT_MAX], route, steady_ms(), also_id=also_id)
         # [order] First: its CallArrival may be here before ``_send_to_either`` returns.
-        self.sent.add(name, call)
+        if not known_as:
+            self.sent.add(name, call)
+        if is_late:
+            self.sent.on_announcement_failed(name)
         if (delay_ms := self.responder.on_call_sent(call.caller, call.callee)) is not None:
             self.proxies.add_late_announcement(delay_ms)
         if not to or not member_id:
@@ -200,10 +206,12 @@ class CallVerification:
         if reached:
             self.counters.announced += 1
             is_direct = is_located or (reached == self._member_id() and self._locate_user(to) is not None)
-            return replace(result, member_id=reached, again_ms=self.direct.add(name, reached, to) if is_direct else 0)
+            return replace(result, member_id=reached, again_ms=self.direct.add(reached, message) if is_direct else 0)
         self.counters.not_announced += 1
         self.sent.on_announcement_failed(name)
-        return replace(result, why=f"no node of {member_id} can be reached")
+        # After a stall, the nodes may be reconnecting.
+        again_ms = self.direct.add(member_id, message) if is_late and is_located else 0
+        return replace(result, why=f"no node of {member_id} can be reached", again_ms=again_ms)
 
     def _notify_user_shown_as_caller(
         self, announcement_id: bytes, caller: str, callee: str, numbering: Numbering
@@ -503,6 +511,7 @@ class CallVerification:
             self._send(member_id, call.make_announcement(announcement_id, now_ms()))
         for addressee, message in reports:
             self._send(addressee, message)
+        self.direct.repeat_ends()
         for mismatch in overdue:
             self._alarms.process_mismatch(mismatch)
         if self.signatures is not None:

@@ -4,19 +4,30 @@ Without a verdict, the user could not refuse such a call, and would never hear o
 reports arrival and end to the user's carrier, which answers with a refusal. Both may be the same carrier. If a proxy of
 the user's carrier does see the call, its reports count instead.
 
+Messages are lost while two nodes reconnect, and nobody acknowledges these, so the sending carrier repeats its own.
+
 Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.node.calls.arrived_calls import FIRST_FAILURE, FIRST_SUCCESS
-from ledgerd.node.calls.messages import CallArrival, CallDecision, CallEnd, CallMessage, UserDecision, Verdict
+from ledgerd.node.calls.messages import (
+    CallAnnouncement,
+    CallArrival,
+    CallDecision,
+    CallEnd,
+    CallMessage,
+    UserDecision,
+    Verdict,
+)
 from ledgerd.node.calls.sent_calls import ANSWERED_CALL_TTL_MS
 from ledgerd.node.calls.service.user_decisions import UNDECIDED_MS
 from ledgerd.node.calls.service.user_subscriptions import CALLS_MAX, UserSubscriptions
@@ -25,17 +36,27 @@ from ledgerd.node.calls.ttl_cache import TTLCache
 POLL_MS_MIN: Final = 50
 POLL_MS_MAX: Final = 500
 """A proxy asks often at first, when block lists answer, and then as often as suits a person who declines."""
+REPEAT_INTERVAL_MS: Final = 3_000
+END_REPEATS: Final = 10
+
+
+class _RepeatedEnd(NamedTuple):
+    due_ms: int
+    repeats_left: int
+    member_id: str
+    end: CallEnd
 
 
 class _DirectCall(msgspec.Struct, gc=False):
     member_id: str
     """The user's carrier."""
-    callee: str
+    announcement: CallAnnouncement
     began_ms: int
     """By the monotonic clock."""
     answer_ms: int = 0
     """By the wall clock; 0 before the answer."""
-    is_reported: bool = False
+    report_due_ms: int = 0
+    """When to report the arrival next, by the monotonic clock. A refusal is repeated in reply."""
     is_refused: bool = False
 
 
@@ -53,15 +74,20 @@ class DirectCalls:
         self._send = send
         self._carrier_of = carrier_of
         self._calls: TTLCache[_DirectCall] = TTLCache(CALLS_MAX)
+        self._ends: deque[_RepeatedEnd] = deque(maxlen=CALLS_MAX)
         subscriptions.on_direct_refusal = self._report_refusal
 
     # -- the sending carrier -------------------------------------------------------------------------------------------
 
-    def add(self, announcement_id: bytes, member_id: str, callee: str) -> int:
+    def add(self, member_id: str, announcement: CallAnnouncement) -> int:
         """Follow a call to a user of a member; return after how many milliseconds the proxy should ask about it."""
+        announcement_id = announcement.announcement_id
         time_ms = steady_ms()
         self._calls.expire(time_ms)
-        self._calls.put(announcement_id, _DirectCall(member_id, callee, time_ms), time_ms + ANSWERED_CALL_TTL_MS)
+        if self._calls.get(announcement_id) is None:
+            self._calls.put(
+                announcement_id, _DirectCall(member_id, announcement, time_ms), time_ms + ANSWERED_CALL_TTL_MS
+            )
         return POLL_MS_MIN
 
     def on_call_ringing(self, announcement_id: bytes) -> tuple[bool, int]:
@@ -69,14 +95,18 @@ class DirectCalls:
         call = self._calls.get(announcement_id)
         if call is None:
             return False, 0
-        if not call.is_reported:
-            call.is_reported = True
+        if steady_ms() >= call.report_due_ms:
+            if call.report_due_ms and not call.answer_ms:
+                self._send(call.member_id, msgspec.structs.replace(call.announcement, sent_ms=now_ms()))
+            call.report_due_ms = steady_ms() + REPEAT_INTERVAL_MS
             self._send(call.member_id, CallArrival(announcement_id, Verdict.ANNOUNCED, now_ms()))
-        rung_ms = steady_ms() - call.began_ms
-        if call.answer_ms or rung_ms > UNDECIDED_MS + POLL_MS_MAX:
+        if call.answer_ms:
             return False, 0
-        if call.is_refused or self._subscriptions.decisions.is_refused(announcement_id, call.callee):
+        if call.is_refused or self._subscriptions.decisions.is_refused(announcement_id, call.announcement.callee):
             return True, 0
+        rung_ms = steady_ms() - call.began_ms
+        if rung_ms > UNDECIDED_MS + POLL_MS_MAX:
+            return False, 0
         return False, min(max(rung_ms // 2, POLL_MS_MIN), POLL_MS_MAX)
 
     def on_decision(self, member_id: str, message: UserDecision) -> None:
@@ -100,7 +130,18 @@ class DirectCalls:
         end_ms = now_ms()
         # A proxy reports from several processes, so the end of a very short call can overtake its answer.
         answer_ms = call.answer_ms or (end_ms if FIRST_SUCCESS <= sip_code < FIRST_FAILURE else 0)
-        self._send(call.member_id, CallEnd(announcement_id, answer_ms, end_ms, sip_code))
+        self._report_end(call.member_id, CallEnd(announcement_id, answer_ms, end_ms, sip_code), END_REPEATS)
+
+    def repeat_ends(self) -> None:
+        """Send the reports of ended calls that are due again."""
+        while self._ends and self._ends[0].due_ms <= steady_ms():
+            repeated = self._ends.popleft()
+            self._report_end(repeated.member_id, repeated.end, repeated.repeats_left - 1)
+
+    def _report_end(self, member_id: str, end: CallEnd, repeats: int) -> None:
+        self._send(member_id, end)
+        if repeats:
+            self._ends.append(_RepeatedEnd(steady_ms() + REPEAT_INTERVAL_MS, repeats, member_id, end))
 
     # -- the user's carrier --------------------------------------------------------------------------------------------
 

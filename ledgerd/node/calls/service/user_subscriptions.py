@@ -2,6 +2,9 @@
 
 Proxies do not wait for users, but for programs that screen calls, which have some milliseconds to decide.
 
+A subscriber gets either an event for each step of a call, or the call's whole state after each step. The latter begins
+with a snapshot, so that a page needs no event from before a reload or a lost connection.
+
 Source: docs/develop/api.md, "Calls to a user's own number".
 """
 
@@ -21,7 +24,7 @@ from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.node.calls.arrived_calls import FIRST_FAILURE
 from ledgerd.node.calls.messages import CallAnnouncement, CallArrival, CallDecision, CallEnd, PlacedCall, Verdict
 from ledgerd.node.calls.sent_calls import ANSWERED_CALL_TTL_MS
-from ledgerd.node.calls.service.user_decisions import SCREENING_MS, UserDecisions
+from ledgerd.node.calls.service.user_decisions import SCREENING_MS, UNDECIDED_MS, UserDecisions
 from ledgerd.node.calls.ttl_cache import TTLCache
 from p2p.rate_limit import RateLimit
 
@@ -29,7 +32,10 @@ SUBSCRIPTIONS_MAX: Final = 1_000
 SAME_NUMBER_MAX: Final = 4
 """Maximum number of subscriptions for one phone number: enough for a telephone, a web page and a program."""
 EVENTS_MAX: Final = 100
-"""Events that wait for a slow reader; further ones are dropped."""
+"""Events that wait for a slow reader. Further ones are dropped, and a stream of states ends."""
+RESUME_MS: Final = 60_000
+"""For so long after a stream of states has ended, new calls are kept for the next one."""
+SNAPSHOT_CALLS_MAX: Final = 100
 CALLS_MAX: Final = 20_000
 FLOOD_CALLS: Final = 50
 FLOOD_MS: Final = 10_000
@@ -73,9 +79,12 @@ class UserCall(msgspec.Struct, gc=False):
     carrier: str = ""
     """The member that announced the call to the called user."""
     answer_ms: int = 0
-    """When the call that the user placed was answered."""
+    """When a proxy of this node saw the answer."""
     is_refused: bool | None = None
     """None before the decision."""
+    verdict: str = ""
+    is_refused_on_arrival: bool = False
+    """The carrier or the user refused the call before it rang."""
     has_arrived: bool = False
     """A proxy has asked for the verdict, or has sent the call straight to the user's phone."""
     is_direct: bool = False
@@ -95,8 +104,9 @@ def _call_end_key(announcement_id: bytes, is_caller: bool) -> bytes:
 class _Subscription:
     """One stream of events for the user of a number."""
 
-    def __init__(self, digits: str, public_key: bytes, is_screening: bool, rings: bool) -> None:
+    def __init__(self, digits: str, public_key: bytes, *, is_screening: bool, rings: bool, wants_states: bool) -> None:
         self.rings = rings
+        self.wants_states = wants_states
         self.digits = digits
         self.public_key = public_key
         self.is_screening = is_screening
@@ -113,8 +123,12 @@ class _Subscription:
 
     def notify(self, event: dict[str, Any]) -> None:
         """Queue an event."""
-        with suppress(asyncio.QueueFull):
+        try:
             self.events.put_nowait(event)
+        except asyncio.QueueFull:
+            if self.wants_states:
+                # The reader subscribes again, and gets a snapshot.
+                self.is_open = False
 
 
 class UserSubscriptions:
@@ -132,19 +146,32 @@ class UserSubscriptions:
         self._by_number: dict[str, list[_Subscription]] = {}
         self._calls: TTLCache[UserCall] = TTLCache(CALLS_MAX)
         """Ends of calls, by ``_call_end_key``."""
+        self._latest_calls: TTLCache[deque[tuple[bytes, bool]]] = TTLCache(CALLS_MAX)
+        """By number: the id of each call, and whether the user is its caller."""
+        self._interrupted: TTLCache[_Subscription] = TTLCache(SUBSCRIPTIONS_MAX)
+        """By number: the stream of states that has ended last, within ``RESUME_MS``."""
         self._unclaimed_ends: TTLCache[CallEnd] = TTLCache(CALLS_MAX)
         """Ends of calls that began before this node restarted."""
         self._limits: TTLCache[RateLimit] = TTLCache(NUMBERS_MAX)
 
     # -- for the API ---------------------------------------------------------------------------------------------------
 
-    def subscribe(self, number: int, digits: str, public_key: bytes, is_screening: bool, rings: bool = False) -> None:
+    def subscribe(
+        self,
+        number: int,
+        digits: str,
+        public_key: bytes,
+        is_screening: bool,
+        rings: bool = False,
+        wants_states: bool = False,
+    ) -> None:
         """Add a subscription of the user with the phone number ``digits`` to calls to and from it. Raises Overloaded.
 
         public_key: the user's key, which was already checked.
         number: an id for the subscription, for ``next_event`` and ``unsubscribe``.
         is_screening: the subscriber is a program that decides about each call within milliseconds.
         rings: the subscriber is a browser phone. The proxy rings only the latest one, so earlier ones are told.
+        wants_states: the subscriber gets the events ``snapshot`` and ``state`` instead of those for each step.
         """
         same = self._by_number.get(digits, [])
         if len(same) >= SAME_NUMBER_MAX or len(self._subscriptions) >= SUBSCRIPTIONS_MAX:
@@ -156,8 +183,38 @@ class UserSubscriptions:
             # The user of another key gets the graver event "replaced".
             if rings and earlier.rings and earlier.public_key == public_key:
                 earlier.notify({"event": "moved"})
-        subscription = self._subscriptions[number] = _Subscription(digits, public_key, is_screening, rings)
+        subscription = self._subscriptions[number] = _Subscription(
+            digits, public_key, is_screening=is_screening, rings=rings, wants_states=wants_states
+        )
         self._by_number.setdefault(digits, []).append(subscription)
+        if wants_states:
+            subscription.notify({"event": "snapshot", "now_ms": now_ms(), "calls": self._snapshot(digits, public_key)})
+
+    def _snapshot(self, digits: str, public_key: bytes) -> list[dict[str, Any]]:
+        """Return the states of a user's latest calls, without those of an earlier user of the number."""
+        self._calls.expire(steady_ms())
+        return [
+            self._state(announcement_id, is_caller, call)
+            for announcement_id, is_caller in self._latest_calls.get(digits.encode()) or ()
+            if (call := self.find_call(announcement_id, is_caller)) is not None and call.public_key == public_key
+        ]
+
+    def _state(self, announcement_id: bytes, is_caller: bool, call: UserCall) -> dict[str, Any]:
+        may_refuse = not is_caller and call.end is None and self.decisions.may_refuse(announcement_id)
+        return {
+            "id": announcement_id.hex(),
+            "direction": "out" if is_caller else "in",
+            "other": f"+{call.other}" if call.other else "",
+            "carrier": call.carrier,
+            "at_ms": call.began_ms,
+            "verdict": call.verdict,
+            "refused": call.is_refused_on_arrival,
+            "declined": bool(call.is_refused),
+            "decline_until_ms": call.began_ms + UNDECIDED_MS if may_refuse else 0,
+            "answer_ms": call.end.answer_ms if call.end else call.answer_ms,
+            "end_ms": call.end.end_ms if call.end else 0,
+            "sip_code": call.end.sip_code if call.end else 0,
+        }
 
     async def next_event(self, number: int) -> dict[str, Any] | None:
         """Return the next event of a subscription; an empty one if there is none for seconds; None after its end."""
@@ -181,6 +238,8 @@ class UserSubscriptions:
             return
         subscription.is_open = False
         subscription.notify({})
+        if subscription.wants_states:
+            self._interrupted.put(subscription.digits.encode(), subscription, steady_ms() + RESUME_MS)
         same = self._by_number[subscription.digits]
         same.remove(subscription)
         if not same:
@@ -231,6 +290,7 @@ class UserSubscriptions:
             self.decisions.add(announcement_id, call.number, CallDecision.REFUSED if is_refused else CallDecision.TAKEN)
             if is_refused and call.is_direct:
                 self.on_direct_refusal(announcement_id, call.carrier, call.number)
+            self._notify_state(announcement_id, is_caller=False, call=call)
         return True
 
     def reserve_record(self, announcement_id: bytes, is_caller: bool, commitment: bytes) -> bool:
@@ -276,26 +336,42 @@ class UserSubscriptions:
     def on_call_announced(self, member_id: str, message: CallAnnouncement) -> None:
         """Notify the callee of a call that another carrier is about to send."""
         subscriptions = [one for one in self._by_number.get(message.callee, ()) if self._is_still_registered(one)]
-        if not subscriptions:
+        listener = subscriptions[0] if subscriptions else self._interrupted_subscription(message.callee)
+        if listener is None:
             return
         until_ms = steady_ms() + SCREENING_MS if any(one.is_screening for one in subscriptions) else 0
         self._calls.expire(steady_ms())
-        if self._calls.get(message.announcement_id) is not None or subscriptions[0].is_flooded(steady_ms()):
+        if self._calls.get(message.announcement_id) is not None or listener.is_flooded(steady_ms()):
             return
-        call = UserCall(message.callee, message.caller, subscriptions[0].public_key, now_ms(), until_ms, member_id)
-        self._calls.put(message.announcement_id, call, steady_ms() + ANSWERED_CALL_TTL_MS)
+        call = UserCall(message.callee, message.caller, listener.public_key, now_ms(), until_ms, member_id)
+        self._add_call(message.announcement_id, is_caller=False, call=call)
         self.decisions.add(
             message.announcement_id, message.callee, CallDecision.ASKED if until_ms else CallDecision.TOLD
         )
         event = {
             "event": "call",
-            "id": message.announcement_id.hex(),
             "caller": f"+{message.caller}" if message.caller else "",
             "carrier": member_id,
             "at_ms": call.began_ms,
         }
-        for subscription in subscriptions:
-            subscription.notify(event)
+        self._notify_step(call.number, message.announcement_id, event)
+        self._notify_state(message.announcement_id, is_caller=False, call=call)
+
+    def _interrupted_subscription(self, digits: str) -> _Subscription | None:
+        """Return a stream of states that has just ended, as when its page is being reloaded."""
+        if not len(self._interrupted):
+            return None
+        self._interrupted.expire(steady_ms())
+        subscription = self._interrupted.get(digits.encode())
+        return subscription if subscription is not None and self._is_still_registered(subscription) else None
+
+    def _add_call(self, announcement_id: bytes, is_caller: bool, call: UserCall) -> None:
+        time_ms = steady_ms()
+        self._calls.put(_call_end_key(announcement_id, is_caller), call, time_ms + ANSWERED_CALL_TTL_MS)
+        self._latest_calls.expire(time_ms)
+        latest = self._latest_calls.get(call.number.encode()) or deque(maxlen=SNAPSHOT_CALLS_MAX)
+        latest.append((announcement_id, is_caller))
+        self._latest_calls.put(call.number.encode(), latest, time_ms + ANSWERED_CALL_TTL_MS)
 
     def on_call_placed(self, message: PlacedCall) -> bool:
         """Notify the user whose number a call shows as the caller.
@@ -311,16 +387,19 @@ class UserSubscriptions:
         if not self._count_against_limit("call", message.caller, FLOOD_CALLS, FLOOD_CALLS, FLOOD_MS):
             return False
         call = UserCall(message.caller, message.callee, public_key, now_ms())
-        self._calls.put(one, call, steady_ms() + ANSWERED_CALL_TTL_MS)
+        self._add_call(message.announcement_id, is_caller=True, call=call)
         event = {"event": "placed", "callee": f"+{message.callee}", "carrier": message.carrier, "at_ms": call.began_ms}
-        self._notify(call.number, message.announcement_id, event)
+        self._notify_step(call.number, message.announcement_id, event)
+        self._notify_state(message.announcement_id, is_caller=True, call=call)
         return True
 
     def on_call_answered(self, announcement_id: bytes) -> None:
-        """Record that a proxy has seen an answer to a call that a user placed."""
-        call = self.find_call(announcement_id, is_caller=True)
-        if call is not None and not call.answer_ms:
-            call.answer_ms = now_ms()
+        """Record that a proxy has seen an answer to a call."""
+        for is_caller in (False, True):
+            call = self.find_call(announcement_id, is_caller)
+            if call is not None and not call.answer_ms and call.end is None:
+                call.answer_ms = now_ms()
+                self._notify_state(announcement_id, is_caller, call)
 
     def end_of_placed_call(self, announcement_id: bytes, sip_code: int) -> CallEnd | None:
         """Return the report that a call which a user placed has ended.
@@ -359,8 +438,12 @@ class UserSubscriptions:
         if call is not None and (not call.has_arrived or (call.is_direct and not is_direct)):
             call.has_arrived = True
             call.is_direct = is_direct
-            event = {"event": "arrived", "verdict": verdict.name.lower(), "refused": is_refused or is_refused_by_user}
-            self._notify(call.number, announcement_id, event)
+            call.verdict = verdict.name.lower()
+            call.is_refused_on_arrival = is_refused or is_refused_by_user
+            event = {"event": "arrived", "verdict": call.verdict, "refused": call.is_refused_on_arrival}
+            self._notify_step(call.number, announcement_id, event)
+            if call.end is None:
+                self._notify_state(announcement_id, is_caller=False, call=call)
         return is_refused_by_user
 
     def on_call_ended(self, message: CallEnd) -> None:
@@ -371,7 +454,8 @@ class UserSubscriptions:
             if call is not None and call.end is None:
                 call.end = message
                 self._calls.set_expiry(_call_end_key(message.announcement_id, is_caller), steady_ms() + RECORD_MS)
-                self._notify(call.number, message.announcement_id, {"event": "ended", **times})
+                self._notify_step(call.number, message.announcement_id, {"event": "ended", **times})
+                self._notify_state(message.announcement_id, is_caller, call)
 
     def on_report(self, message: CallArrival | CallEnd) -> None:
         """Notify users of the arrival or end of a call that another node of this carrier has reported."""
@@ -383,7 +467,13 @@ class UserSubscriptions:
             callee = None if message.verdict is Verdict.ALTERED else call.number
             self.on_call_arrived(message.announcement_id, callee, message.verdict, is_refused=False)
 
-    def _notify(self, digits: str, announcement_id: bytes, event: dict[str, Any]) -> None:
+    def _notify_step(self, digits: str, announcement_id: bytes, event: dict[str, Any]) -> None:
         for subscription in self._by_number.get(digits, ()):
-            if self._is_still_registered(subscription):
+            if not subscription.wants_states and self._is_still_registered(subscription):
                 subscription.notify({**event, "id": announcement_id.hex()})
+
+    def _notify_state(self, announcement_id: bytes, is_caller: bool, call: UserCall) -> None:
+        for subscription in self._by_number.get(call.number, ()):
+            is_calls_user = subscription.public_key == call.public_key and self._is_still_registered(subscription)
+            if subscription.wants_states and is_calls_user:
+                subscription.notify({"event": "state", "call": self._state(announcement_id, is_caller, call)})

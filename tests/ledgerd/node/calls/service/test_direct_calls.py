@@ -7,12 +7,14 @@ import pytest
 from ledgerd.node.api.calls.call_tickets import make_ticket, read_ticket
 from ledgerd.node.calls.messages import CallAnnouncement, CallArrival, CallDecision, CallEnd, UserDecision, Verdict
 from ledgerd.node.calls.numbers import NO_CALL_ID
+from ledgerd.node.calls.service import direct_calls
 from ledgerd.node.calls.service.direct_calls import DirectCalls
 from ledgerd.node.calls.service.user_subscriptions import UserCall, UserSubscriptions
 
 ID, KEY, SECRET = b"i" * 16, b"k" * 33, b"s" * 32
 CALLER, CALLEE = "442079460101", "493023125101"
 ARRIVAL, END = CallArrival(ID, Verdict.ANNOUNCED, 1), CallEnd(ID, 1, 2, 200)
+ANNOUNCEMENT = CallAnnouncement(ID, CALLER, CALLEE, NO_CALL_ID, 1)
 
 
 async def announced_by(member_id):
@@ -20,7 +22,7 @@ async def announced_by(member_id):
     subscriptions, sent = UserSubscriptions(lambda _digits: KEY), []
     direct = DirectCalls(subscriptions, lambda *message: sent.append(message), {CALLER: "alpha"}.get)
     subscriptions.subscribe(1, CALLEE, KEY, is_screening=False)
-    subscriptions.on_call_announced(member_id, CallAnnouncement(ID, CALLER, CALLEE, NO_CALL_ID, 1))
+    subscriptions.on_call_announced(member_id, ANNOUNCEMENT)
     await subscriptions.next_event(1)
     return subscriptions, direct, sent
 
@@ -45,10 +47,27 @@ async def test_reports_count_only_from_the_announcing_member_until_a_proxy_sees_
 
 def test_only_the_callees_carrier_can_refuse_a_call():
     direct = DirectCalls(UserSubscriptions(), lambda *_: None, lambda _digits: None)
-    direct.add(ID, "beta", CALLEE)
+    direct.add("beta", ANNOUNCEMENT)
     for member_id, is_refused in (("gamma", False), ("beta", True)):
         direct.on_decision(member_id, UserDecision(ID, CALLEE, CallDecision.REFUSED))
         assert direct.on_call_ringing(ID)[0] is is_refused
+
+
+def test_arrival_and_end_are_repeated_in_case_they_are_lost(monkeypatch):
+    sent = []
+    direct = DirectCalls(UserSubscriptions(), lambda _member_id, message: sent.append(message), lambda _digits: None)
+    for second in range(60):
+        monkeypatch.setattr(direct_calls, "steady_ms", lambda second=second: 1000 * second)
+        if second == 0:
+            direct.add("beta", ANNOUNCEMENT)
+        if second == 5:
+            direct.on_call_ended(ID, 487)
+        direct.on_call_ringing(ID)
+        direct.repeat_ends()
+    assert [type(message) for message in sent] == [CallArrival, CallAnnouncement, CallArrival] + [CallEnd] * (
+        1 + direct_calls.END_REPEATS
+    )
+    assert sent[3] == sent[-1]
 
 
 def test_ticket_is_valid_only_for_its_carrier_call_and_end():

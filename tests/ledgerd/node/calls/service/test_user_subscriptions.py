@@ -264,3 +264,48 @@ async def test_calls_and_records_per_number_are_limited(monkeypatch: pytest.Monk
     with pytest.raises(TooManyRequests):
         lines.reserve_record((2).to_bytes(16), True, b"mine")
     assert lines.reserve_record((1 << 20).to_bytes(16), True, b"of bert")
+
+
+async def test_snapshot_has_the_calls_of_a_gap_but_none_of_an_earlier_user(monkeypatch: pytest.MonkeyPatch):
+    keys = {ANNA: KEY}
+    lines = UserSubscriptions(keys.get)
+
+    async def snapshot():
+        lines.subscribe(1, ANNA, keys[ANNA], False, wants_states=True)
+        event = await lines.next_event(1)
+        lines.unsubscribe(1)
+        return [(int(call["id"], 16), call["declined"], call["sip_code"]) for call in event["calls"]]
+
+    assert await snapshot() == []
+    for number in (1, 2):
+        lines.on_call_announced("bravo", announced(number))
+    lines.record_decision(announced(1).announcement_id, True)
+    lines.on_call_ended(CallEnd(announced(1).announcement_id, 0, 9, 603))
+    later_ms = user_subscriptions.steady_ms() + user_subscriptions.RESUME_MS
+    monkeypatch.setattr(user_subscriptions, "steady_ms", lambda: later_ms)
+    lines.on_call_announced("bravo", announced(3))
+    assert await snapshot() == [(1, True, 603), (2, False, 0)]
+    keys[ANNA] = b"key of the next user"
+    assert await snapshot() == []
+
+
+async def test_stream_of_states_ends_instead_of_dropping_one():
+    lines = UserSubscriptions({ANNA: KEY}.get)
+    lines.subscribe(1, ANNA, KEY, False, wants_states=True)
+    for number in range(FLOOD_CALLS):
+        lines.on_call_announced("bravo", announced(number))
+        lines.on_call_ended(CallEnd(announced(number).announcement_id, 0, 9, 487))
+    assert await lines.next_event(1) is None
+
+
+def test_only_a_late_announcement_of_a_ringing_call_keeps_its_id():
+    desk = OwnNode().desk
+
+    def announce(call_id, **options):
+        return desk.announce(f"+{CALLER}", f"+{ANNA}", call_id, **options).call_handle
+
+    first = announce("1@a")
+    assert announce("1@a", is_late=True) == first
+    assert announce("2@a", is_late=True) != first
+    # A caller repeats its Call-ID after a challenge, whose end may be reported later.
+    assert announce("1@a") != first
