@@ -13,7 +13,7 @@ import { watchNodeStatus } from "./chain/node_status.js";
 import { showOverview } from "./chain/overview.js";
 import { showVoteNotice } from "./chain/vote_notice.js";
 import { restoreFirstPosition, restorePosition, startVisit } from "./lib/scroll_positions.js";
-import { authoriseApiLinks, isAboutToken, showSignIn, signOut } from "./lib/sign_in.js";
+import { authoriseApiLinks, isAboutToken, showSignIn, signOut, watchSignIn } from "./lib/sign_in.js";
 import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./chain/search_privacy.js";
 import { showBlock, showBlocks, showKey, showMember, showSearch, showTransaction } from "./chain/chain_views.js";
 
@@ -134,7 +134,7 @@ async function show(visit) {
     if (mine.signal.aborted) return;
     name = "Error";
     if (!(error instanceof ApiError) || error.status >= 500) retryTimer = setTimeout(() => show(null), RETRY_MS);
-    if (error.status === 401 || error.status === 403) showSignIn(main, name = "Sign in", error);
+    if (isAboutToken(error)) showSignIn(main, name = "Sign in", error);
     else if (isNotConfigured(error)) setContent(main, pageHeading(name = "Not available"), errorBanner(error));
     else setContent(main, pageHeading(error instanceof ApiError && error.status === 404 ? "Not found" : "Error"), errorBanner(error, error instanceof ApiError ? error.document.hint : "Retrying automatically."));
   }
@@ -142,13 +142,17 @@ async function show(visit) {
   main.removeAttribute("aria-busy");
   setDataTime(hasData ? requestedMs : null);
   showFreshness(null);
-  document.title = serviceUrl() ? `${name} · ledgerd` : name === "Overview" ? "ledgerd explorer" : `${name} · ledgerd explorer`;
+  showTitle(name);
   if (visit) {
     // Somebody who is typing the next search keeps the focus in the search field.
     const field = document.getElementById("q");
     const isTyping = document.activeElement === field && field.value.trim() !== searched;
     restorePosition(main, visit.before, !isTyping);
   }
+}
+
+function showTitle(name) {
+  document.title = serviceUrl() ? `${name} · ledgerd` : name === "Overview" ? "ledgerd explorer" : `${name} · ledgerd explorer`;
 }
 
 /** Mark the tab of the shown view in the navigation. */
@@ -188,10 +192,13 @@ async function reloadView() {
 let isStreamOpen = null;
 let hasRefreshFailed = false;
 let isFaulty = false;
+let isStreamRefused = false;
 
 /** Show whether the page receives events and data, and whether the node has a fault. */
 function showLive() {
   if (isStreamOpen === null) return;
+  // The connection is not at fault if the token is.
+  live.hidden = isStreamRefused;
   const isLive = isStreamOpen && !hasRefreshFailed;
   live.className = isLive && !isFaulty ? "live on" : "live off";
   live.textContent = !isLive ? "not connected" : isFaulty ? "fault" : "live";
@@ -286,7 +293,18 @@ const checkNodeStatus = watchNodeStatus(document.getElementById("standing"), (is
   isFaulty = isFault;
   showLive();
 });
-followEvents(refreshSoon, (isOpen) => {
+watchSignIn((error) => {
+  // These views work without a token, and may have a call.
+  if (/^(verify|call|phone|number)(\/|$)/.test(parseHash(location.hash).path)) return;
+  viewRequests.abort();
+  main.removeAttribute("aria-busy");
+  setDataTime(null);
+  showFreshness(null);
+  showSignIn(main, "Sign in", error);
+  showTitle("Sign in");
+});
+followEvents(refreshSoon, (isOpen, error) => {
+  isStreamRefused = isAboutToken(error);
   // When the stream first connects, the view and the status have just been requested.
   const isFirst = isStreamOpen === null;
   if (!isFirst && isOpen !== isStreamOpen) checkNodeStatus();

@@ -8,7 +8,7 @@ import { h, setContent } from "./lib/dom.js";
 import { rereadChosenFiles } from "./lib/file_inputs.js";
 import { chainOf, partnerHeader } from "./lib/partner_header.js";
 import { readService, showAccount, showServiceMenu } from "./lib/service_menu.js";
-import { isAboutToken, showSignIn } from "./lib/sign_in.js";
+import { isAboutToken, showSignIn, watchSignIn } from "./lib/sign_in.js";
 import { mountAccount } from "./money/account.js";
 import { mountClosing } from "./money/closing.js";
 import { mountCompanyDetails } from "./money/company_details.js";
@@ -167,8 +167,12 @@ async function show() {
   }
 }
 
-// Sorting, grouping or filtering the traffic keeps its table in view.
 rereadChosenFiles();
+watchSignIn((error) => {
+  requests.abort();
+  showSignIn(main, "Sign in", error);
+});
+// Sorting, grouping or filtering the traffic keeps its table in view.
 addEventListener("hashchange", ({ oldURL, newURL }) =>
   show().then(() =>
     main

@@ -5,7 +5,7 @@ import { ApiError, callsUrl, fetchJson, isServed, queryString, viewUrl } from ".
 import { choiceLinks, emptyCell, pageHeading, syncNotices, userRecordsNote } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
 import { energyMj } from "./energy_figures.js";
-import { filterPanel, filtersWithPeriod, loadChoices, scaleFilters } from "./filters.js";
+import { filterPanel, filtersWithPeriod, loadChoices, noRecordsText, scaleFilters, withFilterLabels } from "./filters.js";
 import * as f from "../lib/format.js";
 
 const PAGE_RECORDS = 100;
@@ -49,7 +49,7 @@ export function filterProblem(error) {
 
 /** Return the node's message about an invalid filter. */
 export function filterProblemBanner(problem) {
-  return h("div", { id: "refused", class: "banner warn", role: "alert" }, h("p", null, problem.message));
+  return h("div", { id: "refused", class: "banner warn", role: "alert" }, h("p", null, withFilterLabels(problem.message)));
 }
 
 function orderLinks(filters, order) {
@@ -57,7 +57,7 @@ function orderLinks(filters, order) {
     [text, viewUrl("calls", { ...filters, order: name === "newest" ? "" : name }), name === order])));
 }
 
-const emptyResult = (filters) => h("p", { class: "empty-note" }, "No final records match this filter. ",
+const emptyResult = (filters) => h("p", { class: "empty-note" }, noRecordsText("calls", filters),
   Object.keys(filters).length ? h("a", { href: callsUrl({}) }, "Show all calls") : "Records appear here once they are final.");
 
 /** Return a note on the records that the order by MOS does not list; null if there are none. */

@@ -17,7 +17,7 @@ import { h, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { filterProblem, filterProblemBanner } from "./call_list.js";
 import { energyElsewhere, energyMj, hasEnergy, MJ_PER_WH, perMinute, UG_PER_G } from "./energy_figures.js";
-import { filterPanel, filtersWithPeriod, loadChoices, periodWithin } from "./filters.js";
+import { filterPanel, filtersWithPeriod, loadChoices, noRecordsText, periodWithin } from "./filters.js";
 import { carbonChart, energyChart, PERIODS } from "./period_charts.js";
 
 const PARTS = { device_mj: "Devices", network_mj: "Network", server_mj: "Servers" };
@@ -62,7 +62,7 @@ export async function showEnergy(main, { query }, signal) {
     ? filterProblemBanner(found.problem)
     : [
         syncNotices(found),
-        figuresView(found, { by, period, filters, address }),
+        figuresView(found, { by, period, filters, more, address }),
         userRecordsNote(found.total.user_records),
       ];
   // A carrier's service has its own report, by customer.
@@ -93,14 +93,14 @@ function reportPanel(member) {
   );
 }
 
-function figuresView({ total, groups, carbon_basis: basis }, { by, period, filters, address }) {
+function figuresView({ total, groups, carbon_basis: basis }, { by, period, filters, more, address }) {
   if (!hasEnergy(total)) {
     const text = total.records
       ? [
           `No energy is recorded for these calls (${f.plural(total.records, "record")}). A carrier records it only after choosing its grid zone. `,
           energyElsewhere(),
         ]
-      : "No final records match this filter.";
+      : noRecordsText("energy", filters, more);
     return panel(null, h("p", { class: "empty-note" }, text));
   }
   const { rows, from_ms: firstMs } = groups[period];

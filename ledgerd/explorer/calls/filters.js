@@ -146,14 +146,17 @@ function filterForm({ path, query, more = {}, choices, wrong = "" }) {
   const form = h("form", { class: "filters", "aria-label": "Filter", onsubmit: (event) => {
     event.preventDefault();
     const values = Object.fromEntries(NAMES.slice(2).map((name) => [name, form.elements[name].value.trim()]));
-    const from = readDateTime(form, "from", false);
-    const address = viewUrl(path, { from, until: readDateTime(form, "until", true), ...values, ...more });
+    const until = readDateTime(form, "until", true);
+    // Without any period in the address, the view would choose one again.
+    const isEmptied = !until && (query.from || query.until);
+    const from = readDateTime(form, "from", false) || (isEmptied ? ALL_TIME : "");
+    const address = viewUrl(path, { from, until, ...values, ...more });
     // Submitting an unchanged filter loads the view again, to show new calls.
     if (address === location.hash) dispatchEvent(new HashChangeEvent("hashchange"));
     else location.hash = address;
   } },
   h("div", { class: "fields-grid" },
-    dateTimeFields("from", "From", query.from, false),
+    dateTimeFields("from", "From", query.from === ALL_TIME ? "" : query.from, false),
     dateTimeFields("until", "To", query.until, true),
     label("Carrier", select("carrier", query.carrier, any(optionsWith(query.carrier, choices.carriers)))),
     label("Leg", select("leg", query.leg, any(optionsWith(query.leg, LEGS)))),
@@ -182,6 +185,26 @@ function filterForm({ path, query, more = {}, choices, wrong = "" }) {
     field.setAttribute("aria-describedby", "refused");
   }
   return form;
+}
+
+/** Return the text for a filter that finds nothing. If it has a period, a link opens the view `path` without that. */
+export function noRecordsText(path, filters, more = {}) {
+  if (!filters.until && (filters.from ?? ALL_TIME) === ALL_TIME) return "No final records match this filter. ";
+  return [`No final records match this filter in the chosen period (${describePeriod(filters)}). `,
+    h("a", { href: viewUrl(path, { ...filters, ...more, from: ALL_TIME, until: "" }) }, "Search all dates"), ". "];
+}
+
+const LABELS = {
+  from: "From", until: "To", carrier: "Carrier", leg: "Leg", sip: "SIP response", service: "Service", codec: "Codec", zone: "Grid zone",
+  mos_method: "MOS method", mos_kind: "MOS kind", mos_band: "MOS band", mos_above: "MOS above", mos_below: "MOS below",
+  talk_above: "Duration above", talk_below: "Duration below", energy_above: "Energy above", energy_below: "Energy below", counts: "Records",
+};
+
+/** Return the node's message about a filter with the form's labels instead of the API's names. */
+export function withFilterLabels(message) {
+  return message.replace(/^\w+(?=:)/, (name) => LABELS[name] ?? name)
+    .replace(/(?<=greater than )(\w+)=/, (whole, name) => (LABELS[name] ? `“${LABELS[name]}”, which is ` : whole))
+    .replace(/\bmos_(kind|band)\b/, "MOS $1");
 }
 
 /** Return the start of a period that ends now. Long ones start on the hour, so that the node can use its hourly sums. */

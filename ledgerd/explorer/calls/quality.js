@@ -7,7 +7,7 @@ import { barChart, fillGaps, lineChart, shareBar } from "../lib/charts.js";
 import { choiceLinks, downloadButtons, pageHeading, panel, userRecordsNote } from "../lib/components.js";
 import { isoTime } from "../lib/dates.js";
 import { h, setContent, table } from "../lib/dom.js";
-import { filterPanel, filtersWithPeriod, loadChoices, periodWithin, scaleFilters } from "./filters.js";
+import { filterPanel, filtersWithPeriod, loadChoices, noRecordsText, periodWithin, scaleFilters } from "./filters.js";
 import * as f from "../lib/format.js";
 
 const WORST_CALLS = 10;
@@ -47,7 +47,7 @@ export async function showQuality(main, { query }, signal) {
   setContent(main, pageHeading("Quality"), form,
     !scale ? panel(null, h("p", { class: "empty-note" }, found.total.records
       ? "None of these calls has a MOS. Either the carrier does not measure voice quality, or the calls were too short."
-      : "No final records match this filter.")) : [
+      : noRecordsText("quality", filters, more))) : [
       scales.length > 1 ? choiceLinks("Scale", scales.map((mos) => [scaleName(mos), address({ scale: keyOf(mos) }), mos === scale])) : null,
       mosDistribution(scale, found.total, filters),
       groups(by, found.groups[by].rows, scale, filters, address),

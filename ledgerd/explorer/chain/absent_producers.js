@@ -6,7 +6,7 @@ import * as f from "../lib/format.js";
 const NAMES = new Intl.ListFormat("en-GB");
 
 /** Return the absent voters, and how many more may fail. @param {string | null} ownMember @param {AbortSignal} signal */
-async function findAbsent(ownMember, signal) {
+export async function findAbsent(ownMember, signal) {
   const [{ peers }, producers] = await Promise.all(
     ["v1/peers", "v1/producers"].map((path) => fetchJson(path, { signal })),
   );

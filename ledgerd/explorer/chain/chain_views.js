@@ -8,6 +8,7 @@ import { isoTime, parseDate } from "../lib/dates.js";
 import { factList, h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { loadModule } from "../lib/modules.js";
+import { findAbsent } from "./absent_producers.js";
 import { blocksTable } from "./overview.js";
 import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./search_privacy.js";
 
@@ -152,7 +153,7 @@ function ratingOf({ quality, stream }) {
 export async function memberPanels(signal) {
   const [members, producers, { candidates }] = await Promise.all(
     ["members", "producers", "candidates"].map((name) => fetchJson(`v1/${name}`, { signal })));
-  const votes = votesBy(producers);
+  const votes = await votesBy(producers, signal);
   const delegations = (name) => candidates.filter((candidate) => Object.hasOwn(candidate.delegated_by, name))
     .map((candidate) => `${candidate.member_id} ${f.count(candidate.delegated_by[name])}`).join(", ") || "–";
   return [
@@ -174,24 +175,25 @@ export async function memberPanels(signal) {
   ];
 }
 
-/** Return whether a member has voted recently, as text; null if it is not in the voting set. */
-function votesBy({ voting, at }) {
+/** Return a function that says whether a member has voted recently, as text; null if it is not in the voting set. */
+async function votesBy({ voting, at }, signal) {
+  const { absent } = await findAbsent((await fetchJson("v1/status", { signal })).member_id, signal);
   const voters = new Map(voting.producers.map((voter) => [voter.member_id, voter]));
-  return (name) => (voters.has(name) ? voteStatus({ ...voters.get(name), votes: true }, at.height - 1) : null);
+  return (name) => (voters.has(name) ? voteStatus({ ...voters.get(name), votes: true, is_connected: !absent.includes(name) }, at.height - 1) : null);
 }
 
 /** Show one member with its keys. */
 export async function showMember(main, { member, query }, signal) {
   const [m, producers, { activityPanel, missedSlots }] = await Promise.all([fetchJson(`v1/members/${encodeURIComponent(member)}`, { signal }),
     fetchJson("v1/producers", { signal }), loadModule("chain/member_activity.js")]);
-  const [activity, missed] = await Promise.all([activityPanel(member, query, signal), missedSlots(m.member_id, signal)]);
+  const [activity, missed, votes] = await Promise.all([activityPanel(member, query, signal), missedSlots(m.member_id, signal), votesBy(producers, signal)]);
   const weights = (of) => Object.entries(of).map(([name, weight], place) =>
     [place ? ", " : "", link(`member/${name}`, name), ` ${f.count(weight)}`]);
   setContent(main, pageHeading(m.member_id, " ", m.struck ? h("span", { class: "tag bad" }, "ejected") : null),
     panel(null, factList(
       ["Weight", f.count(m.weight)],
       ["Seat", m.seat === null ? "none in this epoch" : `rank ${m.seat + 1}`],
-      ["Votes", votesBy(producers)(m.member_id) ?? "no"],
+      ["Votes", votes(m.member_id) ?? "no"],
       ["Missed slots", missed],
       ["Calls", h("a", { href: callsUrl({ carrier: m.member_id }) }, "recorded calls")],
       ["Delegates to", Object.keys(m.delegates).length ? weights(m.delegates) : "nobody"],

@@ -4,6 +4,7 @@ import { ApiError, fetchJson } from "../lib/api.js";
 import { h, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { dataTimeMs } from "../lib/refresh.js";
+import { isAboutToken } from "../lib/sign_in.js";
 import { describeAbsentProducers, nameAbsentProducers } from "./absent_producers.js";
 
 const CHECK_INTERVAL_MS = 5_000;
@@ -123,7 +124,7 @@ export function watchNodeStatus(bar, onFault) {
       showFault(await describeFault(status));
     } catch (error) {
       // The view asks the user to sign in.
-      showFault(error.status === 401 ? null : ["bad", error instanceof ApiError ? "This node returned an error." : "This node cannot be reached.",
+      showFault(isAboutToken(error) ? null : ["bad", error instanceof ApiError ? "This node returned an error." : "This node cannot be reached.",
         `${dataTimeMs() === null ? "" : `Showing data as of ${f.utcShort(dataTimeMs())} UTC. `}Retrying automatically.`]);
     }
     clearTimeout(due);

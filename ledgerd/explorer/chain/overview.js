@@ -196,7 +196,7 @@ function turnsView(data) {
       data.turns.producers.map((producer) => [
         [names.length > COLOURS_MAX || !producer.is_seated ? null : h("i", { class: `key ${colour(producer.member_id)}`, "aria-hidden": "true" }),
           link(`member/${producer.member_id}`, producer.member_id), producer.is_seated ? null : muted(" no longer a producer")],
-        producer.votes && !producer.is_connected ? h("span", { class: "warn" }, "not connected") : voteStatus(producer, data.final.height),
+        voteStatus(producer, data.final.height),
         f.count(producer.sealed),
         producer.missed ? h("span", { class: "warn" }, f.count(producer.missed)) : "0",
       ]), { hidden: true }),

@@ -5,6 +5,7 @@ import { recordPanels } from "../calls/record_panels.js";
 import { ApiError, fetchJson, fetchText } from "../lib/api.js";
 import { factList, h, setContent, table } from "../lib/dom.js";
 import { reportChange } from "../lib/file_inputs.js";
+import { isAboutToken, signInForm } from "../lib/sign_in.js";
 import { textOf } from "../protocol/json.js";
 import { signatureText, verifyReceipt } from "../protocol/receipt.js";
 import { toHex } from "../protocol/wire.js";
@@ -170,6 +171,10 @@ class Proof {
   showNodeError() {
     const error = this.nodeError;
     if (!error) return;
+    if (isAboutToken(error)) {
+      this.showVerdict("warn", `${this.receiptName ? `${this.receiptName}: ` : ""}Sign in, or choose the chain's genesis file.`, signInForm(error));
+      return;
+    }
     const headline = this.receiptName ? `${this.receiptName}: Not checked yet.`
       : `The node did not return ${this.receiptPath ? "a proof" : "its genesis file"}.`;
     this.showVerdict("warn", headline, error.message, isTemporary(error) ? "Retrying automatically." : error.document.hint,

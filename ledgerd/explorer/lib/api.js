@@ -25,6 +25,16 @@ export class ApiError extends Error {
 /** Return whether a request failed because the node's operator has not enabled what it needs. */
 export const isNotConfigured = (error) => error.document?.type === "urn:ledgerd:problem:not-configured";
 
+/** Return a pasted token without the quotes, spaces and invisible characters that mail and chat programs add. */
+const cleanToken = (text) => text.replace(/[\s\p{Cf}\p{Quotation_Mark}`]/gu, "");
+
+/** Return the Authorization header for a token. Throws ApiError, like the node, if no header can contain it. */
+export function authorisation(text) {
+  const token = cleanToken(text);
+  if (!/^[\x21-\x7e]+$/.test(token)) throw new ApiError(401, { field: "Authorization", detail: "invalid token" });
+  return `Bearer ${token}`;
+}
+
 /** Return the node's answer at `path`; `options` are those of fetch. Throws Error if the node does not answer. */
 export async function request(path, options = {}) {
   return fetch(path, { cache: "no-store", credentials: isServed() ? "same-origin" : "omit", ...options }).catch((error) => {
@@ -37,10 +47,13 @@ export async function request(path, options = {}) {
  * Throws ApiError for an error status, and Error if the node does not answer.
  */
 export async function fetchAnswer(path, { signal, token = savedToken(), body, method = body ? "POST" : "GET" } = {}) {
-  const headers = { "X-Requested-With": "ledgerd", ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
+  const headers = { "X-Requested-With": "ledgerd", ...(token && { Authorization: authorisation(token) }), ...(body && { "Content-Type": "application/json" }) };
   const response = await request(path, { signal, headers, method, ...(body && { body: JSON.stringify(body) }) });
-  if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => null));
-  return response;
+  if (response.ok) return response;
+  const error = new ApiError(response.status, await response.json().catch(() => null));
+  // See `watchSignIn`.
+  if (error.status === 401 && token === savedToken()) dispatchEvent(new CustomEvent("tokenrefused", { detail: error }));
+  throw error;
 }
 
 /** Return the JSON, the text, or the file (a blob) at `path`. Options and errors are those of fetchAnswer. */
@@ -70,8 +83,8 @@ export const mayBeSignedIn = () => isServed() || Boolean(savedToken());
 const RETRY_MS = 3_000;
 
 /**
- * Call `onEvent(name, data)` for each event, and `onState(isLive)` when the stream connects or disconnects. It is only
- * open while the page is visible, to save the node's resources.
+ * Call `onEvent(name, data)` for each event, and `onState(isLive, error)` when the stream connects or disconnects. It is
+ * only open while the page is visible, to save the node's resources.
  */
 export function followEvents(onEvent, onState) {
   let connection = null;
@@ -85,12 +98,12 @@ export function followEvents(onEvent, onState) {
     if (document.hidden) return;
     const { signal } = connection = new AbortController();
     // EventSource cannot send a token.
-    await fetchAnswer("v1/events", { signal }).then((response) => {
+    const error = await fetchAnswer("v1/events", { signal }).then((response) => {
       onState(true);
       return readEvents(response, onEvent);
-    }).catch(() => {});
+    }).catch((failure) => failure);
     if (signal.aborted) return;
-    onState(false);
+    onState(false, error);
     retry = setTimeout(start, RETRY_MS);
   };
   document.addEventListener("visibilitychange", start);

@@ -59,8 +59,10 @@ export function stateTag(state) {
 const SILENT_BLOCKS = 3;
 
 /** Return whether a producer has voted recently. Being allowed to vote is not enough. */
-export function voteStatus({ votes, last_vote_height: last }, finalHeight) {
+export function voteStatus({ votes, is_connected: isConnected, last_vote_height: last }, finalHeight) {
   if (!votes) return "not yet";
+  // An idle or stalled chain has no blocks that would show missing votes.
+  if (!isConnected) return h("span", { class: "warn" }, "not connected");
   if (last === null) return muted("none seen yet");
   return finalHeight - last > SILENT_BLOCKS ? h("span", { class: "warn" }, `no votes since block ${f.count(last + 1)}`) : "yes";
 }

@@ -28,6 +28,20 @@ export const reloadPage = () => dispatchEvent(new HashChangeEvent("hashchange"))
 /** @param {unknown} error */
 export const isAboutToken = (error) => error instanceof ApiError && [401, 403].includes(error.status);
 
+/** The name of the user who is signed in at a carrier's service. */
+const shownUser = () => document.querySelector("#account strong");
+
+/**
+ * Call `onSignedOut` with the error when any request finds the user's token revoked or expired, so that no view has to.
+ * @param {(error: ApiError) => void} onSignedOut
+ */
+export function watchSignIn(onSignedOut) {
+  addEventListener("tokenrefused", (event) => {
+    const wasSignedIn = (savedToken() || shownUser()) && !document.querySelector("form.sign-in");
+    if (wasSignedIn) onSignedOut(/** @type {CustomEvent} */ (event).detail);
+  });
+}
+
 /**
  * Replace the contents of `main` with the sign-in form.
  * @param {HTMLElement} main
@@ -35,8 +49,14 @@ export const isAboutToken = (error) => error instanceof ApiError && [401, 403].i
  * @param {any} error why the node refused the request
  */
 export function showSignIn(main, title, error) {
+  setContent(main, pageHeading(title), signInForm(error));
+  if (error.status === 401) document.querySelector("#account")?.replaceChildren();
+}
+
+/** Return the sign-in form. @param {any} error why the node refused the request */
+export function signInForm(error) {
   const problem =
-    (savedToken() || error.status === 403) &&
+    (savedToken() || shownUser() || error.status === 403) &&
     error.message.replace(/^Authorization: /, "").replace(/^./, (first) => first.toUpperCase());
   const input = h("input", {
     name: "token",
@@ -55,27 +75,23 @@ export function showSignIn(main, title, error) {
     saveToken(hasSession ? "" : token);
     reloadPage();
   };
-  setContent(
-    main,
-    pageHeading(title),
+  return h(
+    "form",
+    { class: "panel own token sign-in", "aria-label": "Sign in", onsubmit },
+    problem
+      ? h("p", { class: "warn", role: "alert" }, problem)
+      : h("p", null, "This data is confidential. Sign in with your access token."),
     h(
-      "form",
-      { class: "panel own token", "aria-label": "Sign in", onsubmit },
-      problem
-        ? h("p", { class: "warn", role: "alert" }, problem)
-        : h("p", null, "This data is confidential. Sign in with your access token."),
-      h(
-        "div",
-        { class: "other" },
-        h("label", null, h("span", null, "Token"), input),
-        h("button", { class: "primary" }, "Sign in"),
-      ),
-      h(
-        "p",
-        { class: "note", id: "token-note" },
-        "You can get a token from your operator. The Settlement pages " +
-          `require at least ${tokenWith("settle-read")}. You stay signed in ${isServed() ? "for 12 hours, or until you sign out" : "until you sign out or close this tab"}.`,
-      ),
+      "div",
+      { class: "other" },
+      h("label", null, h("span", null, "Token"), input),
+      h("button", { class: "primary" }, "Sign in"),
+    ),
+    h(
+      "p",
+      { class: "note", id: "token-note" },
+      "You can get a token from your operator. The Settlement pages " +
+        `require at least ${tokenWith("settle-read")}. You stay signed in ${isServed() ? "for 12 hours, or until you sign out" : "until you sign out or close this tab"}.`,
     ),
   );
 }

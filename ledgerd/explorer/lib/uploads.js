@@ -1,6 +1,6 @@
 // Uploads a large file to a carrier's service, and follows the jobs on it with a progress bar.
 
-import { ApiError, fetchJson, queryString, savedToken, serviceUrl } from "./api.js";
+import { ApiError, authorisation, fetchJson, queryString, savedToken, serviceUrl } from "./api.js";
 import { h, setContent } from "./dom.js";
 
 const RETRY_MS = 2_000;
@@ -37,7 +37,7 @@ const send = (file, show) =>
     request.responseType = "json";
     request.setRequestHeader("X-Requested-With", "ledgerd");
     request.setRequestHeader("Content-Type", "application/octet-stream");
-    if (savedToken()) request.setRequestHeader("Authorization", `Bearer ${savedToken()}`);
+    if (savedToken()) request.setRequestHeader("Authorization", authorisation(savedToken()));
     request.upload.onprogress = ({ loaded, total }) => show({ step: "Uploading", percent: (100 * loaded) / total });
     request.onload = () =>
       request.status === 200

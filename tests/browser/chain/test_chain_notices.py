@@ -40,7 +40,12 @@ async def test_absent_producer_is_named_until_it_connects(
     await show(page, node, "blocks")
     await expect(page.locator("#standing")).to_contain_text(text)
     await expect(page.locator("#live")).to_have_text("fault")
-    connected += absent
+    await show(page, node, "governance")
+    await expect(page.get_by_role("table", name="All members")).not_to_contain_text("not connected")
+    await change_answers(page, lambda status: status | {"member_id": "another"}, "/v1/status")
+    await show(page, node, "member/dev")
+    await expect(page.locator(".facts > div").filter(has_text="Votes")).to_contain_text("not connected")
+    connected += [*absent, "dev"]
     await page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
     await expect(page.locator("#live")).to_have_text("live")
     await expect(page.locator("#standing")).to_be_empty()

@@ -172,3 +172,31 @@ async def test_member_page_works_without_the_records_table(page: Page, chain: Ch
     await expect(page.locator("main")).to_contain_text("Call statistics are not available: the records table is off")
     await expect(page.get_by_role("table", name="Member keys")).to_be_visible()
     faults.clear()
+
+
+@pytest.mark.parametrize("view", ["calls", "quality", "energy"])
+async def test_filter_form_means_what_it_shows(page: Page, chain: Chain, faults: list[str], view: str) -> None:
+    """An emptied date selects all calls, an empty period offers them, and an error names the form's fields."""
+    await show(page, chain.node, view)
+    form = page.get_by_role("form", name="Filter")
+    await expect(form.get_by_label("From: day")).not_to_be_empty()
+    await form.get_by_label("From: day").fill("")
+    await form.get_by_role("button", name="Show").click()
+    await expect(page.locator(".filter-words")).to_have_text("all calls")
+    await expect(form.get_by_label("From: day")).to_have_value("")
+    if view == "calls":
+        await expect(page.locator(".sum")).to_contain_text(f"{len(chain.records)} records")
+
+    await show(page, chain.node, f"{view}?from=2099-01-01&carrier=dev")
+    await page.get_by_role("link", name="Search all dates").click()
+    await expect(page.locator(".filter-words")).to_have_text("dev")
+    await expect(page.get_by_text("No final records")).to_have_count(0)
+
+    for query, text in [
+        ("mos_above=4&mos_below=3", "MOS below: invalid range (expected a value greater than “MOS above”, which is 4)"),
+        ("talk_above=x", "Duration above: invalid number"),
+        ("from=2026-02-02&until=2026-01-01", "To: invalid range"),
+    ]:
+        await show(page, chain.node, f"{view}?{query}")
+        await expect(page.locator("#refused")).to_contain_text(text)
+    faults[:] = [fault for fault in faults if "status of 400" not in fault]
