@@ -18,7 +18,7 @@ QUIT_S = 60
 """Ends by itself after this, whatever happens to the lab."""
 
 _CONFIG = """\
-sip_listen {host}:0
+sip_listen {host}:{port}
 net_interface {host}
 audio_player aufile,/dev/null
 audio_source ausine,440
@@ -47,6 +47,11 @@ def _modules() -> Path | None:
     return None
 
 
+def base_config(host: str, port: int = 0) -> str:
+    """Return the configuration of a baresip that sends a tone as G.711."""
+    return _CONFIG.format(modules=_modules(), host=host, port=port)
+
+
 async def start_baresip(
     folder: Path,
     proxy: tuple[str, int],
@@ -63,7 +68,7 @@ async def start_baresip(
     home = folder / "baresip"
     home.mkdir(exist_ok=True)
     console = f"cons_listen {LOOPBACK}:{console_port}\nmodule cons.so\n" if console_port else ""
-    (home / "config").write_text(_CONFIG.format(modules=_modules(), host=host) + console)
+    (home / "config").write_text(base_config(host) + console)
     account = f'<sip:{CALLER}@lab.test>;regint=0;outbound="sip:{proxy[0]}:{proxy[1]}";audio_codecs=PCMA/8000/1'
     (home / "accounts").write_text(account + "\n")
     (home / "contacts").touch()

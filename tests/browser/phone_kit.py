@@ -122,6 +122,7 @@ class StandIn:
     sockets: dict[str, web.WebSocketResponse] = field(default_factory=dict)
     senders: dict[str, web.WebSocketResponse] = field(default_factory=dict)
     streams: dict[str, asyncio.Queue[dict[str, Any]]] = field(default_factory=dict)
+    states: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
     genesis: str = vectors("genesis.json")["json"]
 
     def link(self, digits: str, lifetime_ms: int = 30 * DAY_MS) -> str:
@@ -156,6 +157,7 @@ class StandIn:
 
     async def stream_events(self, request: web.Request) -> web.StreamResponse:
         events = self.streams[(await request.json())["number"]] = asyncio.Queue()
+        events.put_nowait({"event": "snapshot", "now_ms": now_ms(), "calls": []})
         stream = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await stream.prepare(request)
         while True:
@@ -178,10 +180,12 @@ class StandIn:
         async with asyncio.timeout(60):
             return [await self.records.get() for _ in range(count)]
 
-    def tell(self, number: str, event: str, call_id: str, **facts: Any) -> None:
-        """Tell a customer of a call."""
+    def tell(self, number: str, call_id: str, **changes: Any) -> None:
+        """Change the state of a customer's call, and send it."""
+        state = self.states.setdefault((number, call_id), {"id": call_id, "direction": "in", "at_ms": now_ms()})
+        state |= changes
         if number in self.streams:
-            self.streams[number].put_nowait({"event": event, "id": call_id, "at_ms": now_ms(), **facts})
+            self.streams[number].put_nowait({"event": "state", "call": dict(state)})
 
     # -- the proxy
 
@@ -225,10 +229,10 @@ class StandIn:
     async def announce(self, caller: str, callee: str) -> str:
         """Tell both ends of a call; return its id."""
         call_id = secrets.token_hex(16)
-        self.tell(caller, "placed", call_id, callee=callee, carrier="beta")
-        self.tell(callee, "call", call_id, caller=caller, carrier="alpha")
+        self.tell(caller, call_id, direction="out", other=callee)
+        self.tell(callee, call_id, other=caller, carrier="alpha", decline_until_ms=now_ms() + 30_000)
         await asyncio.sleep(0.3)
-        self.tell(callee, "arrived", call_id, verdict=self.verdict, refused=call_id in self.refused)
+        self.tell(callee, call_id, verdict=self.verdict, refused=call_id in self.refused)
         return call_id
 
 

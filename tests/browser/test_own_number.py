@@ -121,3 +121,59 @@ async def test_customer_page_works_on_the_public_api_port(page: Page, tmp_path: 
         await expect(page.locator(f"[data-call='{call(node, FRIEND)}']")).to_be_visible()
         await page.get_by_role("link", name="Verify a receipt").click()
         await expect(page.get_by_role("heading", name="Verify a receipt")).to_be_visible()
+
+
+async def test_page_rebuilds_its_calls_from_the_node(page: Page, node: DevNode) -> None:
+    """Calls that begin, go on or end while the page is not loaded are shown as the node knows them."""
+    node.ctl("numbers", "grant", "dev", "+4420718", "--governance-key", node.home / "govern.pem")
+    await page.clock.install()
+    await page.goto(f"{node.url}/#/number")
+    await page.get_by_label("My number").fill(NUMBER)
+    public_key = await page.locator("[data-public-key]").inner_text()
+    await page.get_by_label("Number certificate").fill(certify(node, public_key))
+    await page.get_by_label("My SIP address").fill("anna@192.0.2.7")
+    await page.get_by_role("button", name="Listen for calls").click()
+    await expect(page.locator("[data-said]")).to_contain_text("Listening")
+    await expect(page.get_by_label("My SIP address")).to_have_value("sip:anna@192.0.2.7")
+
+    # A page of release 1.9 stored this call, which the node does not know.
+    announced = {"id": "5f" * 16, "caller": NUISANCE, "carrier": "dev", "at_ms": 1}
+    key = f"ledgerd-number/{node.client.get('/v1/head')['chain_id']}/{NUMBER[1:]}"
+    stored = json.dumps([{"announced": announced, "ended": None, "refusal": None}])
+    await page.evaluate("([key, calls]) => localStorage.setItem(key, calls)", [key, stored])
+    await page.goto("about:blank")
+    declined, ringing = call(node, FRIEND), call(node, NUISANCE)
+    verdict(node, FRIEND, declined)
+    verdict(node, NUISANCE, ringing)
+    node.client.get(f"/v1/calls/{declined}/ended?sip_code=603")
+    await page.goto(f"{node.url}/#/number")
+    history = page.locator(".history > li")
+    await expect(history).to_contain_text([f"{FRIEND} · Declined", f"{NUISANCE} · Outcome unknown"])
+    await expect(history.first).to_contain_text("proven")
+    row = page.locator(f"[data-call='{ringing}']")
+    await expect(row.get_by_role("button", name="Decline")).to_be_in_viewport()
+    await page.clock.fast_forward(30_000)
+    await expect(row).to_contain_text(f"{NUISANCE} · announced by dev · ringing or answered")
+    await expect(row.get_by_role("button")).to_have_count(0)
+
+    await history.first.locator("summary").click()
+    await history.first.get_by_role("button", name="Delete").click()
+    await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    await expect(history).to_have_count(1)
+    await page.reload()
+    await expect(row).to_be_visible()
+    node.client.get(f"/v1/calls/{ringing}/ended?sip_code=487")
+    await expect(history).to_contain_text([f"{NUISANCE} · Missed", f"{NUISANCE} · Outcome unknown"])
+    await expect(history.first).to_contain_text("proven")
+    await expect(history).to_have_count(2)
+    assert await page.evaluate("Object.keys(localStorage)") == []
+
+
+async def test_key_stays_selected_while_my_call_waits_for_the_carrier(page: Page, node: DevNode) -> None:
+    await page.goto(f"{node.url}/#/call")
+    await page.get_by_role("button", name="Create a key").click()
+    key = page.locator("[data-public-key]")
+    await key.select_text()
+    for _ in range(2):
+        await page.wait_for_event("response", lambda response: response.url.endswith("/v1/keys"))
+    assert await page.evaluate("String(getSelection())") == await key.inner_text()

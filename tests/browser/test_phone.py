@@ -14,7 +14,7 @@ from ledger.cdr import CallRecord
 from ledger.readable_json import from_readable
 from ledger.rules.user_records import is_user_record
 from tests.browser.kit import BROWSER
-from tests.browser.phone_kit import StandIn, lossy_path, running_stand_in
+from tests.browser.phone_kit import StandIn, lossy_path, now_ms, running_stand_in
 
 pytestmark = BROWSER
 ANNA, BEN = "442071838750", "442079460000"
@@ -172,8 +172,8 @@ async def test_calls_while_another_view_is_shown(carrier: StandIn, telephone: Op
         new BroadcastChannel("ledgerd-history").onmessage = () => resolve();
         window.saved = promise;
     }""")
-    for event in ("call", "ended"):
-        carrier.tell(f"+{BEN}", event, "5f" * 16, caller=f"+{ANNA}")
+    carrier.tell(f"+{BEN}", "5f" * 16, other=f"+{ANNA}")
+    carrier.tell(f"+{BEN}", "5f" * 16, end_ms=now_ms(), sip_code=487)
     await ben.evaluate("saved")
     await ben.get_by_role("link", name="Phone").click()
     await expect(calls).to_contain_text(["Missed"])
@@ -325,8 +325,9 @@ async def test_block_lists_are_read_as_people_write_them(carrier: StandIn, telep
         "+4470+4420;+49 (0)30 Withheld": ["+4470", "+4420", "+4930", "withheld"],
         "(+44) 70, 004420,, 4470": ["+4470", "+4420"],
         "\u202a+1 (900)\u202c": ["+1900"],
+        "0044 20, 0049 (0)30": ["+4420", "+4930"],
         " ": [],
-        **dict.fromkeys(["4470 4420", "020", "+4470 and +4420", "+", "+1234567890123456"]),
+        **dict.fromkeys(["4470 4420", "0044 20 0049", "020", "+4470 and +4420", "+", "+1234567890123456"]),
     }
     read = """async (texts) => {
         const { readBlockList } = await import("./explorer/phone/block_list.js");

@@ -21,8 +21,9 @@ const splitEntries = (text) =>
 export function readBlockList(text) {
   const entries = splitEntries(text).map((entry) => {
     if (entry === WITHHELD) return entry;
-    // Without plus signs, "4470 4420" could be one prefix or two.
-    const isAmbiguous = !entry.includes("+") && /\s/.test(entry);
+    // Without plus signs, "4470 4420" and "0044 20 0049" could be one prefix or two.
+    const isSinglePrefix = entry.includes("+") || (/^\(?00/.test(entry) && !/\s\(?00[1-9]/.test(entry));
+    const isAmbiguous = !isSinglePrefix && /\s/.test(entry);
     const digits = entry
       .replace("(0)", "")
       .replace(/[\s()./\p{Pd}]/gu, "")

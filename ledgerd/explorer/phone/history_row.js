@@ -10,7 +10,7 @@ import { signatureText } from "../protocol/receipt.js";
 
 const KINDS = {
   in: { answered: "Incoming", missed: "Missed", refused: "Declined by you", busy: "Missed, line busy", failed: "Failed",
-    blocked: "Blocked", barred: "Rejected before ringing", elsewhere: "Answered elsewhere", announced: "Announced, no end reported" },
+    blocked: "Blocked", barred: "Rejected before ringing", elsewhere: "Answered elsewhere", announced: "Outcome unknown" },
   out: { answered: "Outgoing", missed: "No answer", refused: "Declined", busy: "Busy", failed: "Failed", cancelled: "Cancelled", barred: "Not allowed" },
 };
 

@@ -2,7 +2,7 @@
 // signed here, handed in, and followed until it is final.
 // Source: docs/develop/browser-records.md, "A record of my own call".
 
-import { ApiError, fetchJson, fetchText, readStored, request, savedToken, store } from "../lib/api.js";
+import { ApiError, authorisation, fetchJson, fetchText, readStored, request, savedToken, store } from "../lib/api.js";
 import { dropCall, dropKeys, loadCalls, loadKeys, saveCall, saveKeys } from "./browser_storage.js";
 import * as records from "../protocol/callrecord.js";
 import { field } from "../lib/components.js";
@@ -112,6 +112,7 @@ class CallPage {
   }
 
   async showKeyStatus(entry) {
+    this.shownEntry = JSON.stringify(entry);
     const isGood = entry !== null && entry.standing === "active" && entry.roles.includes("submit");
     this.memberId = isGood ? entry.member_id : "";
     const standing = entry === null ? "not added yet" : `${entry.standing}, belongs to ${entry.member_id}`;
@@ -134,7 +135,10 @@ class CallPage {
     while (document.hidden && this.container.isConnected);
     if (!this.container.isConnected || keyId !== this.keyId || !this.keys) return;
     const entry = await this.fetchKeyEntry();
-    if (keyId === this.keyId && this.keys) await this.showKeyStatus(entry);
+    if (keyId !== this.keyId || !this.keys) return;
+    // Drawing it again would clear the selection of the key.
+    if (JSON.stringify(entry) === this.shownEntry) this.pollKeyStatus(keyId);
+    else await this.showKeyStatus(entry);
   }
 
   // -- call
@@ -400,7 +404,7 @@ async function postTransaction(raw, token) {
   const response = await request("v1/transactions", {
     method: "POST",
     credentials: "omit",
-    headers: { Authorization: `Bearer ${token}`, "Content-Type": "application/msgpack" },
+    headers: { Authorization: authorisation(token), "Content-Type": "application/msgpack" },
     body: raw,
   });
   if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => null));

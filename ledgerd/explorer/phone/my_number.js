@@ -1,17 +1,19 @@
 // "My number": creates a key, reads its certificate, shows calls as they arrive, and stores a receipt of each.
 // Source: docs/connect/own-number.md.
 
-import { fetchText, readStored, store } from "../lib/api.js";
+import { fetchJson, fetchText, readStored, store } from "../lib/api.js";
 import { BlockList, readBlockList } from "./block_list.js";
 import { loadKeys, replaceKeys, saveKeys } from "./browser_storage.js";
 import { showHistory } from "./call_history.js";
 import { field } from "../lib/components.js";
-import { factList, h, setContent } from "../lib/dom.js";
+import { factList, h, setContent, update } from "../lib/dom.js";
 import { readGenesis } from "../protocol/genesis.js";
-import { NumberCalls } from "./number_calls.js";
+import { FollowedCalls } from "./followed_calls.js";
+import { liveCallRows } from "./number_calls.js";
 import { digitsOf, isLasting, OwnNumber, readCertificate, wait } from "./own_number.js";
 import { generateKey, publicKeyOf } from "../protocol/p256.js";
 import { loadAccount, lockName } from "./phone_account.js";
+import { readSoftphoneAddress } from "./softphone_address.js";
 import { addStyle, whyNotSecure } from "../chain/proof.js";
 import { toHex } from "../protocol/wire.js";
 
@@ -28,17 +30,19 @@ export async function mountNumber(container) {
     return;
   }
   const { chainId } = await readGenesis(await fetchText("v1/genesis"));
-  await new NumberPage(container, chainId).show();
+  const { phone } = await fetchJson("v1/registrations/own/challenge");
+  await new NumberPage(container, chainId, phone?.address ?? "").show();
 }
 
 class NumberPage {
-  constructor(container, chainId) {
+  constructor(container, chainId, proxy) {
+    this.proxy = proxy;
     this.container = container;
     this.chainId = chainId;
     // Beside the key of "My call", which signs records.
     this.place = `number/${toHex(chainId)}`;
     this.chain = toHex(chainId);
-    this.list = h("ul", { class: "kept", "data-calls": true });
+    this.list = h("ul", { class: "kept live-calls", "aria-label": "Calls in progress", "data-calls": true });
     this.said = h("div", { role: "status", "data-said": true });
   }
 
@@ -59,9 +63,9 @@ class NumberPage {
     const history = h("div", { class: "below" });
     this.button = h("button", { type: "submit", class: "primary" }, "Listen for calls");
     setContent(this.container,
+      this.list,
       h("p", null, "Get notified of calls to your number before your phone rings, decline unwanted calls, and keep a " +
         "tamper-proof receipt for each call."),
-      factList(["Public key", h("code", { "data-public-key": true }, this.publicKey)]),
       this.form = h("form", { onsubmit },
         h("div", { class: "call-form" }, field("My number", number),
           field("My SIP address", h("input", {
@@ -70,11 +74,13 @@ class NumberPage {
           })),
           field("Block numbers starting with", h("input", { name: "refuse", placeholder: "+4470, withheld", autocomplete: "off" }))),
         this.linkNote,
-        h("p", null, "Send your number and the public key above to your carrier, and paste the number certificate that you receive."),
-        h("div", { class: "call-form" }, field("Number certificate",
-          h("textarea", { name: "certificate", rows: 4 }, typed.certificate ?? typed.card ?? ""))),
+        this.certificateStep = h("div", null,
+          factList(["Public key", h("code", { "data-public-key": true }, this.publicKey)]),
+          h("p", null, "Send your number and this public key to your carrier, and paste the number certificate that you receive."),
+          h("div", { class: "call-form" }, field("Number certificate",
+            h("textarea", { name: "certificate", rows: 4 }, typed.certificate ?? typed.card ?? "")))),
         this.button),
-      this.said, this.list, history);
+      this.said, history);
     showHistory(history);
     await this.showNumber();
     if (readStored("sessionStorage", LISTENING_KEY)) this.listen();
@@ -92,8 +98,10 @@ class NumberPage {
     }
     const isFromLink = number === this.account?.number;
     certificate.required = !isFromLink;
-    setContent(this.linkNote, isFromLink ? `This browser has the key and certificate of ${number} from your carrier's link, so you can leave the certificate ` +
-      "empty. While this page listens, the Phone page does not ring." : null);
+    // A certificate that was pasted earlier is still used, so it stays visible.
+    this.certificateStep.hidden = isFromLink && !certificate.value.trim();
+    setContent(this.linkNote, isFromLink ? `This browser has the key and certificate of ${number} from your carrier's link. ` +
+      "While this page listens, the Phone page does not ring." : null);
     const text = number ? (await new BlockList(this.chain, number).load()).text : "";
     // What the user has typed into the list stays.
     if (input.value === typed && refuse.value === refuse.defaultValue) refuse.value = refuse.defaultValue = text;
@@ -104,7 +112,7 @@ class NumberPage {
     const { account, chainId } = this;
     const certificate = text.trim() || !account ? readCertificate(text) : account.certificate;
     const pair = certificate.public_key === account?.certificate.public_key ? account.pair : this.keys.pair;
-    return new OwnNumber({ chainId, pair, number, address, certificate });
+    return new OwnNumber({ chainId, pair, number, certificate, address: readSoftphoneAddress(address, `+${digitsOf(number)}`, this.proxy) });
   }
 
   /** Listen with the values of the form, instead of any earlier ones. */
@@ -131,7 +139,8 @@ class NumberPage {
       const blockList = new BlockList(this.chain, `+${own.digits}`);
       await blockList.save(refuse);
       this.form.elements.refuse.value = this.form.elements.refuse.defaultValue = blockList.text;
-      await replaceKeys(`${this.place}/typed`, typed);
+      this.form.elements.address.value = own.address;
+      await replaceKeys(`${this.place}/typed`, { ...typed, address: own.address });
       // Only one page may record a number's calls. The Phone page takes over again when this one stops.
       await navigator.locks.request(lockName(this.chain, blockList.number), { steal: true }, () => {
         earlier?.abort();
@@ -146,18 +155,19 @@ class NumberPage {
   }
 
   async follow(own, blockList, signal) {
-    const calls = new NumberCalls({ chain: this.chain, own, blockList, list: this.list, signal, onError: (text) => this.showError(text) });
+    const calls = new FollowedCalls({
+      chain: this.chain, own, blockList, signal, hasSoftphone: true,
+      onChange: () => update(this.list, liveCallRows(calls)), onError: (text) => this.showError(text),
+    });
     const onInterrupted = () => {
-      calls.clearRows();
+      calls.interrupt();
       this.showError("Not listening: the node is not responding. Calls are neither shown nor blocked. Retrying automatically.");
     };
     blockList.follow(signal);
-    signal.addEventListener("abort", () => calls.clearRows());
     while (!signal.aborted) {
       try {
-        for await (const event of own.calls({ screens: blockList.entries.length > 0, signal, onInterrupted })) {
-          // The next call does not wait until this one is dealt with.
-          if (event.event !== "listening") calls.handle(event).catch((error) => this.showError(error.message));
+        for await (const event of own.calls({ screens: blockList.entries.length > 0, states: true, signal, onInterrupted })) {
+          if (event.event !== "listening") calls.handle(event);
           else {
             store("sessionStorage", LISTENING_KEY, "yes");
             setContent(this.said, h("p", null, `Listening while this page is open. ${blockList.summary}`));

@@ -112,13 +112,14 @@ export class OwnNumber {
    *
    * screens: each call is answered at once; the carrier waits for that, for a moment. rings: this is a phone, and a
    * later one takes its calls. onInterrupted: called whenever the connection is lost, or cannot be made again.
+   * states: the events "snapshot" and "state" replace those for each step of a call.
    */
-  async *calls({ screens = false, rings = false, signal, onInterrupted = () => {} } = {}) {
+  async *calls({ screens = false, rings = false, states = false, signal, onInterrupted = () => {} } = {}) {
     let hasBegun = false;
     while (!signal?.aborted) {
       try {
         await this.register();
-        const response = await this.listen(screens, signal, rings);
+        const response = await this.listen(screens, signal, rings, states);
         hasBegun = true;
         yield { event: "listening" };
         for await (const event of eventsIn(response.body)) {
@@ -139,11 +140,11 @@ export class OwnNumber {
     }
   }
 
-  async listen(screens, signal, rings = false) {
+  async listen(screens, signal, rings = false, states = false) {
     const { challenge } = await fetchJson(`${REGISTRATION_PATH}/challenge`);
     const number = fromHex(this.certificate.number);
     const signature = await this.sign("userstream", [this.chainId, number, fromHex(challenge)]);
-    return fetchAnswer(`${REGISTRATION_PATH}/calls`, { body: { number: `+${this.digits}`, challenge, signature, screens, rings }, signal });
+    return fetchAnswer(`${REGISTRATION_PATH}/calls`, { body: { number: `+${this.digits}`, challenge, signature, screens, rings, states }, signal });
   }
 
   /** Accept or refuse a call; return false if it is too late. */

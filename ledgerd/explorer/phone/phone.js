@@ -7,6 +7,8 @@ import { saveReceipt, showHistory } from "./call_history.js";
 import { CallRecorder } from "./call_recorder.js";
 import { readNumber, shownNumber } from "./dialled_number.js";
 import { ask, h, setContent, update } from "../lib/dom.js";
+import { FollowedCalls } from "./followed_calls.js";
+import { replaceCalls } from "./open_calls.js";
 import { readGenesis } from "../protocol/genesis.js";
 import { dropAccount, loadAccount, lockName, readPastedLink, saveAccount } from "./phone_account.js";
 import { PhoneCall } from "./phone_call.js";
@@ -66,10 +68,6 @@ class Phone {
     this.lineState = { isReady: false, problem: "" };
     this.call = null;
     this.last = null;
-    /** The latest call that was made here. */
-    this.dialled = null;
-    /** What the node said of calls, by their ids. */
-    this.events = new Map();
     this.typed = "";
     this.statusBox = h("div", { role: "status" });
     this.stage = h("div");
@@ -168,6 +166,7 @@ class Phone {
     this.waiting?.abort();
     this.line?.stop();
     this.records?.store([]);
+    if (this.calls) replaceCalls(this.calls.key, []);
     await this.blockList.save("");
     await dropAccount(this.chain);
     await this.useAccount(undefined);
@@ -216,8 +215,16 @@ class Phone {
     const line = this.line = new PhoneLine({
       chainId, account, screens: this.blockList.entries.length > 0,
       onState: (state) => this.setLineState(state),
-      onEvent: (event) => this.receiveEvent(event),
+      onEvent: (event) => calls.handle(event),
+      onInterrupted: () => calls.interrupt(),
       onSession: (session, request) => this.receiveCall(session, request),
+    });
+    const calls = this.calls = new FollowedCalls({
+      chain, own: line.own, blockList: this.blockList, signal: line.stopping.signal, hasSoftphone: false,
+      onChange: () => this.applyNodeState(),
+      onError: (text) => this.showNotice(text),
+      onForeignCall: ({ other }) => this.showNotice(
+        `Someone called ${other} from your number, but not from this page. If that was not you, contact your carrier.`),
     });
     this.records = new CallRecorder({
       chainId, chain, own: line.own, signal: line.stopping.signal, keep: (entry, receipt) => this.keep(entry, receipt),
@@ -241,44 +248,21 @@ class Phone {
 
   // -- what the node says of calls
 
-  receiveEvent(event) {
-    const known = { ...this.events.get(event.id), ...event };
-    known.startMs ??= event.at_ms;
-    this.events.set(event.id, known);
-    // Other calls are left undecided, so that the user can still decline them in another program.
-    if (event.event === "call" && this.blockList.blocks(event.caller)) {
-      known.outcome = "blocked";
-      this.line.own.answer(event.id, true).catch(() => {});
-    }
-    if (event.event === "placed") this.receivePlaced(event);
-    if (this.call?.id === event.id) {
-      this.call.ticket = known.ticket;
-      this.updateVouching();
-    }
-    if (event.event !== "ended") return;
-    this.events.delete(event.id);
-    // A call that did not ring here: refused by the user's rule, or the telephone was not connected, or in use.
-    if (known.caller !== undefined && !known.isHandled) {
-      const outcome = event.answer_ms ? "elsewhere" : known.outcome ?? (known.refused ? "barred" : "missed");
-      this.log({ id: event.id, other: known.caller, direction: "in", outcome, at_ms: known.startMs });
-    }
+  /** Have the node's states follow a call that has a SIP session here. */
+  takeCall(call, id) {
+    call.calls = this.calls;
+    call.open = this.calls.take({ id, direction: call.direction, other: call.other && `+${call.other}` });
   }
 
-  receivePlaced({ id, callee, ticket }) {
-    const call = this.dialled;
-    // A slow node may tell of a call that is over already.
-    if (call?.session && !call.id && callee.replace("+", "") === call.other) Object.assign(call, { id, ticket });
-    else {
-      this.notice = `Someone called ${callee} from your number, but not from this page. If that was not you, contact your carrier.`;
-      this.showStatus();
-    }
-  }
-
-  /** Show what the node says of the caller, if it says so only after the call has arrived. */
-  updateVouching() {
-    const { carrier, verdict } = this.events.get(this.call.id);
-    if (this.call.direction === "out" || (carrier === this.call.carrier && verdict === this.call.verdict)) return;
-    Object.assign(this.call, carrier && { carrier }, verdict && { verdict });
+  /** Use what the node says of the present call, which may come before or after its SIP messages. */
+  applyNodeState() {
+    const { call } = this;
+    if (!call?.open) return;
+    const { id, ticket, carrier, verdict } = call.open;
+    Object.assign(call, { id, ticket });
+    const isNews = (carrier && carrier !== call.carrier) || (verdict && verdict !== call.verdict);
+    if (call.direction === "out" || !isNews) return;
+    Object.assign(call, carrier && { carrier }, verdict && { verdict });
     this.showStage();
   }
 
@@ -287,20 +271,17 @@ class Phone {
   receiveCall(session, request) {
     const id = request.getHeader("X-Call-Announcement") ?? "";
     const digits = /^\+?([1-9]\d{6,14})$/.exec(request.from.uri.user ?? "")?.[1] ?? "";
-    const known = this.events.get(id) ?? {};
-    const isRefused = known.outcome === "blocked" || this.blockList.blocks(digits && `+${digits}`);
+    const facts = { id, direction: "in", other: digits && `+${digits}` };
+    const isRefused = this.calls.find(facts)?.refusal === "blocked" || this.blockList.blocks(facts.other);
     if (isRefused || this.call) {
       session.terminate({ status_code: isRefused ? 603 : 486 });
-      const outcome = isRefused ? "blocked" : "busy";
-      // The node says when a call ends that it knows.
-      if (id) this.events.set(id, { ...known, outcome });
-      else this.log({ other: digits && `+${digits}`, direction: "in", outcome });
+      this.calls.finish(this.calls.take(facts), { outcome: isRefused ? "blocked" : "busy" });
       return;
     }
-    if (id) this.events.set(id, { ...known, isHandled: true });
     this.call = this.makeCall("in", digits);
-    const { carrier = "", verdict = request.getHeader("X-Call-Verdict") ?? "" } = known;
-    Object.assign(this.call, { id, carrier, verdict, ticket: known.ticket });
+    this.takeCall(this.call, id);
+    const { carrier = "", verdict, ticket } = this.call.open;
+    Object.assign(this.call, { id, carrier, verdict: verdict || (request.getHeader("X-Call-Verdict") ?? ""), ticket });
     this.call.readAbilities(request);
     this.call.follow(session);
     this.tones.play("incoming");
@@ -313,6 +294,7 @@ class Phone {
     this.problem = "";
     const call = new PhoneCall({
       line: this.line, chainId: this.chainId, direction, other,
+      onDial: () => this.takeCall(call, ""),
       onChange: () => this.followCall(call), onOver: (result) => this.finishCall(call, result),
     });
     return call;
@@ -323,7 +305,7 @@ class Phone {
     if (this.isElsewhere || !this.lineState.isReady) throw new Error("This phone is not connected. See the message above.");
     if (digits === this.line.own.digits) throw new Error("You cannot call your own number.");
     this.typed = shownNumber(digits);
-    this.call = this.dialled = this.makeCall("out", digits);
+    this.call = this.makeCall("out", digits);
     this.startCall();
   }
 
@@ -360,6 +342,7 @@ class Phone {
   saveCall(call) {
     this.savedMs = Date.now();
     this.records.save(call.entry());
+    call.calls.handOver(call.open);
   }
 
   async finishCall(call, result) {
@@ -373,32 +356,31 @@ class Phone {
     const { signed, outcome } = result;
     if (!call.session) return;
     if (!signed || !call.id) {
-      const talkMs = call.answerMs ? call.endMs - call.answerMs : undefined;
-      this.log({ id: call.id, other: call.other && `+${call.other}`, direction: call.direction, outcome, talk_ms: talkMs, at_ms: call.setupMs });
+      // If the recorder has a call that cannot be signed, it lists that again under the same id.
+      call.open.isListed = false;
+      call.calls.finish(call.open, { outcome, talk_ms: call.answerMs ? call.endMs - call.answerMs : 0 });
       if (signed) this.last.problem = "Your carrier was not notified of this call, so it was not recorded.";
       this.showLast();
       return;
     }
     const entry = { ...call.entry(), call: signed.call, signatures: signed.signatures };
     this.records.save(entry);
+    call.calls.handOver(call.open);
+    call.calls.finish(call.open, { outcome });
     await this.records.submit(entry);
   }
 
   /** The page is being closed: end the call, and save what is known of it. */
   leave() {
     const { call } = this;
-    if (call?.answerMs && call.id) this.records.save({ ...call.entry(), seen: { ...call.seen(), released_by: call.side } });
+    if (call?.answerMs && call.id) {
+      this.records.save({ ...call.entry(), seen: { ...call.seen(), released_by: call.side } });
+      call.calls.handOver(call.open);
+    }
     call?.leave();
   }
 
   // -- the list of calls
-
-  log({ id = "", other, ...call }) {
-    return saveReceipt(this.chain, {
-      id: id || toHex(crypto.getRandomValues(new Uint8Array(16))),
-      receipt: null, at_ms: this.line.now(), other, own: this.line.account.number, ...call,
-    });
-  }
 
   keep({ id, leg, seen }, receipt) {
     const isIn = leg === "terminating";
@@ -423,6 +405,11 @@ class Phone {
     setContent(this.settings, this.account && !this.link && !this.call ? panels.settingsPanel({
       blockList: this.blockList, onRefuse: (refuse) => this.setRefusals(refuse), onRemove: () => this.removeAccount(),
     }) : null);
+  }
+
+  showNotice(text) {
+    this.notice = text;
+    this.showStatus();
   }
 
   showStatus() {

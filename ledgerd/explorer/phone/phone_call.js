@@ -39,9 +39,10 @@ export class PhoneCall {
   /**
    * line: a connected PhoneLine. direction: "in" or "out". other: digits of the other end, "" if they are withheld.
    * onChange(): something that `phase`, `sound` or another field says has changed. onOver(result): it ended.
+   * onDial(): an outgoing call is about to be sent.
    */
-  constructor({ line, chainId, direction, other, onChange, onOver }) {
-    Object.assign(this, { line, chainId, direction, other, onChange, onOver });
+  constructor({ line, chainId, direction, other, onChange, onDial, onOver }) {
+    Object.assign(this, { line, chainId, direction, other, onChange, onDial, onOver });
     /** The node's id of the call, its carrier and its verdict, once they are known. */
     this.id = "";
     this.carrier = "";
@@ -90,7 +91,10 @@ export class PhoneCall {
     };
     this.setPhase("calling");
     if (this.direction === "in") this.session.answer(options);
-    else this.follow(this.line.call(this.other, options));
+    else {
+      this.onDial();
+      this.follow(this.line.call(this.other, options));
+    }
   }
 
   /** Read from the other end's INVITE or response whether it can sign. */
@@ -210,6 +214,7 @@ export class PhoneCall {
   /** End the call at once, because the page is being closed. */
   leave() {
     this.releasedBy = this.side;
+    this.isGivenUp ||= this.direction === "out";
     if (this.session && !this.session.isEnded()) this.session.terminate();
   }
 

@@ -14,10 +14,10 @@ export class PhoneLine {
    * account: of `loadAccount`. screens: the user refuses some calls, so each has to be answered at once.
    * onState(state): {isReady, problem, isOver, isMoved, detail} whenever it changes; isOver: there are no further attempts;
    * isMoved: that is because another phone has the number.
-   * onEvent(event): an event of `OwnNumber.calls`. onSession(session, request): a call that arrives.
+   * onEvent(event), onInterrupted(): of `OwnNumber.calls` with `states`. onSession(session, request): a call that arrives.
    */
-  constructor({ chainId, account, screens, onState, onEvent, onSession }) {
-    Object.assign(this, { account, screens, onState, onEvent, onSession });
+  constructor({ chainId, account, screens, onState, onEvent, onInterrupted, onSession }) {
+    Object.assign(this, { account, screens, onState, onEvent, onInterrupted, onSession });
     // The true address comes from the node, before it is used.
     this.own = new OwnNumber({ chainId, ...account, address: "sip:unknown@invalid" });
     this.host = "";
@@ -36,7 +36,7 @@ export class PhoneLine {
     while (!signal.aborted) {
       try {
         await this.askNode();
-        for await (const event of this.own.calls({ screens: this.screens, rings: true, signal })) {
+        for await (const event of this.own.calls({ screens: this.screens, rings: true, states: true, signal, onInterrupted: this.onInterrupted })) {
           if (event.event === "listening") await this.connect();
           else this.onEvent(event);
         }

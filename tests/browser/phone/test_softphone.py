@@ -179,10 +179,14 @@ async def test_browser_call_to_a_softphone_obeys_the_user(
         if outcome == "Incoming":
             await expect(caller.locator(".clock")).to_have_text(re.compile("0:0[1-9]"))
             await expect(caller.locator(".phone > [role=status]").first).to_be_empty()
-            await ben.get_by_role("button", name="Decline").click()
-            await expect(ben.locator("[data-call] [data-state]")).to_contain_text(
-                re.compile("not stopped|too late"), timeout=PATIENCE_MS
-            )
+            state = ben.locator("[data-call] [data-state]")
+            if caller_carrier == "own":
+                await expect(state).to_have_text("answered · announced")
+            else:
+                # Ben's node does not hear of the answer.
+                await ben.get_by_role("button", name="Decline").click()
+                await expect(state).to_contain_text(re.compile("not stopped|too late"), timeout=PATIENCE_MS)
+            await expect(ben.get_by_role("button", name="Decline")).to_have_count(0)
             await caller.get_by_role("button", name="Hang up").click()
         else:
             if outcome == "Declined by you":
