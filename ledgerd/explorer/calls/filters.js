@@ -190,7 +190,7 @@ function filterForm({ path, query, more = {}, choices, wrong = "" }) {
 /** Return the text for a filter that finds nothing. If it has a period, a link opens the view `path` without that. */
 export function noRecordsText(path, filters, more = {}) {
   if (!filters.until && (filters.from ?? ALL_TIME) === ALL_TIME) return "No final records match this filter. ";
-  return [`No final records match this filter in the chosen period (${describePeriod(filters)}). `,
+  return [`No final records match this filter. It covers only one period (${describePeriod(filters)}). `,
     h("a", { href: viewUrl(path, { ...filters, ...more, from: ALL_TIME, until: "" }) }, "Search all dates"), ". "];
 }
 
