@@ -11,7 +11,7 @@ function checkUser(user, number) {
   if (user === number || /^[a-z][\w.-]*$/i.test(user)) return;
   if (/^[+\d]/.test(user)) {
     throw new Error(
-      `Carriers do not call “${user}”, because it could be somebody else's number. ` +
+      `Carriers do not call “${user}”, because it could be another customer's number. ` +
         `Give your softphone a user name that starts with a letter, or use ${number}.`,
     );
   }

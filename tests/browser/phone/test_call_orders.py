@@ -237,8 +237,8 @@ async def test_blocked_caller_is_listed_once_if_a_node_stalls(world, stalled, ha
 @pytest.mark.parametrize(
     ("address", "refusal"),
     [
-        ("sip:1001@{softphone}", "could be somebody else's number"),
-        (f"sip:{CLEO.number}@{{softphone}};transport=udp", "could be somebody else's number"),
+        ("sip:1001@{softphone}", "could be another customer's number"),
+        (f"sip:{CLEO.number}@{{softphone}};transport=udp", "could be another customer's number"),
         (f"sip:{BEN.number[1:]}@{{softphone}}", f"or use {BEN.number}"),
         ("hello", "as name@host"),
         ("sip:ben@{proxy}", "is your carrier's proxy"),
