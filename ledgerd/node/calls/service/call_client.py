@@ -160,10 +160,10 @@ class CallClient:
         public_key: the user's key, which was already checked. For the others, see ``UserSubscriptions.subscribe``.
         """
         subscription = CallSubscription(self, next(self._subscriptions))
+        # Requests to the call service carry no keyword arguments.
+        options = (is_screening, rings, wants_states)
         try:
-            await self.request(
-                UserSubscriptions.subscribe, subscription.number, digits, public_key, is_screening, rings, wants_states
-            )
+            await self.request(UserSubscriptions.subscribe, subscription.number, digits, public_key, *options)
         except BaseException:
             subscription.close()
             raise
