@@ -1,9 +1,9 @@
 """Builds the optional modules in ``ledger.compiled``. Everything else about the package is in ``pyproject.toml``."""
 
 import os
+import shutil
 import sys
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from Cython.Build import cythonize
 from Cython.Compiler.Errors import PyrexError as CythonError
@@ -43,9 +43,12 @@ class BuildCompiled(build_ext):
         digest = compiled.source_digest()
         self.force = True
         self.parallel = os.process_cpu_count()
+        # The modules contain the paths of these files, so a random or absolute one would make every build differ.
+        self.build_temp = "build/compiled"
+        shutil.rmtree(self.build_temp, ignore_errors=True)
+        Path(self.build_temp).mkdir(parents=True)
         try:
-            with TemporaryDirectory() as self.build_temp:
-                super().run()
+            super().run()
         except (BaseError, CCompilerError, CythonError) as error:
             self.warn(f"the rules stay uncompiled, so records take longer to check: {error}")
             self.extensions = []
