@@ -228,7 +228,7 @@ def _check_transaction_of_records(
 
 
 def summarise_if_valid(member_id: str, items: Sequence[bytes], rules: Rules) -> RecordSummary | None:
-    """Return the summary of encoded records if the compiled rules find them valid; this takes at most 3 ms.
+    """Return the summary of encoded records if the compiled rules find them valid; 1,000 take about 3 ms.
 
     None says nothing about the records: the uncompiled rules then have to check them.
     """

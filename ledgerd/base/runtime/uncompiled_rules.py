@@ -7,7 +7,7 @@ from typing import Final
 from ledger.compiled import why_uncompiled
 from ledgerd.base.runtime.logs import get_log
 
-UNCOMPILED: Final = "the rules run uncompiled, so records take about four times as long to check"
+UNCOMPILED: Final = "the rules run uncompiled, so records take about five times as long to check"
 COMPILE_ADVICE: Final = "Install a C compiler and the headers of Python and OpenSSL, then reinstall ledgerd"
 
 
