@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import shlex
+from functools import cache
 from pathlib import Path
 
 DOCS = Path(__file__).parents[1] / "docs"
@@ -19,8 +21,17 @@ def read_page(name: str) -> str:
 
 
 def read_section(name: str, title: str) -> str:
-    """Return the text below a second-level heading of a page."""
-    return read_page(name).split(f"\n## {title}\n")[1].split("\n## ")[0]
+    """Return the text below a heading of a page, with its subsections."""
+    _, level, text = re.split(rf"\n(##+) {re.escape(title)}\n", read_page(name), maxsplit=1)
+    return re.split(rf"\n#{{2,{len(level)}}} ", text)[0]
+
+
+@cache
+def read_metrics_page() -> str:
+    """Return the page on metrics as the site has it, with its tables."""
+    from manual.metrics import with_metric_tables
+
+    return with_metric_tables(read_page("metrics"), page_path("metrics"))
 
 
 def commands_of(text: str) -> list[list[str]]:

@@ -29,7 +29,7 @@ from ledgerd.node.calls.messages import TYPE_BYTES as CALL_TYPES
 from p2p import messages
 from tests.ledger import ledger_samples
 from tests.manual import DOCS
-from tests.project_files import PACKAGES, named, tracked_files
+from tests.project_files import named, tracked_files
 
 ROOT = Path(__file__).parent.parent
 PROTOCOL = (ROOT / "docs" / "spec" / "protocol.md").read_text()
@@ -238,9 +238,9 @@ def test_pages_are_in_sections_and_have_unique_names() -> None:
 
 
 def test_user_pages_mention_no_release_numbers() -> None:
-    """What differs between releases belongs in the upgrade notes."""
+    """What differs between releases belongs in the upgrade notes, or with the stored data."""
     history = ("docs/adr/", "docs/spec/", "docs/develop/architecture", "docs/develop/benchmarks")
-    exempt = (*history, "docs/operate/release-notes")
+    exempt = (*history, "docs/operate/release-notes", "docs/reference/stored-data")
     number = re.compile(r"\breleases? (?:up to )?[01]\.\d|(?<![\w.])(?:0\.1|1\.\d)\.0(?!\.?\d)", re.IGNORECASE)
     texts = {named(path): path.read_text() for path in DOCS.rglob("*.md") if not named(path).startswith(exempt)}
     texts["README.md"] = (ROOT / "README.md").read_text().partition("\n## Speed\n")[0]
@@ -260,14 +260,22 @@ def headings_of(path: Path) -> set[str]:
     return {title.replace("`", "") for title in re.findall(r"^#+ (.+)$", path.read_text(), flags=re.MULTILINE)}
 
 
-def test_documentation_sections_cited_by_modules_exist() -> None:
-    headings = {path.relative_to(ROOT).as_posix(): headings_of(path) for path in (ROOT / "docs").rglob("*.md")}
-    missing = []
-    for package in PACKAGES:
-        for path in (ROOT / package).rglob("*.py"):
-            for name, section in re.findall(r'(docs/[\w/-]+\.md), "([^"]+)"', path.read_text()):
-                if " ".join(section.replace("`", "").split()) not in headings.get(name, ()):
-                    missing.append(f"{path.relative_to(ROOT)}: {name}, {section}")
+def test_cited_sections_of_the_manual_exist() -> None:
+    """Alerts, errors, the doctor, pages and comments name a section by its title or its anchor."""
+    headings = {named(path): headings_of(path) for path in DOCS.rglob("*.md")}
+    citation = re.compile(r'(docs/[\w/-]+\.md)(?:, \\?"([^"\\]+)\\?"|#([\w-]+)|, ([A-Z][^."\n]+)\."$)', re.MULTILINE)
+
+    def anchor_of(title: str) -> str:
+        return re.sub(r"[^\w-]", "", "-".join(title.lower().split()))
+
+    files = [path for path in tracked_files() if path.suffix != ".md" and not named(path).startswith("tests/")]
+    cited = [
+        (named(path), page, "".join(forms))
+        for path in files
+        for page, *forms in citation.findall(re.sub(r"\n *(?:#|//|\*) ", " ", path.read_text(errors="replace")))
+    ]
+    assert {"docs/monitoring/alerts.yml", "ledgerd/pairs/comparison.py"} <= {name for name, _, _ in cited}
+    missing = [each for each in cited if anchor_of(each[2]) not in map(anchor_of, headings.get(each[1], ()))]
     assert missing == []
 
 

@@ -1,6 +1,6 @@
 """``ledgerctl``: sets up a node or carrier, shows and changes a chain, and bills partners.
 
-Source: docs/operate/service.md, "Commands".
+Source: docs/start/set-ups.md, "Commands".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Every file that a program needs to start must be there too, and be readable by the code that the program uses.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ The other checks of a backup read the stores that it has, and so cannot notice a
 A backup copies a spool's vault before the spool, the router before the chains, and a settlement database before its
 node. So a part that is behind in the ways tested here was lost or replaced, and did not just change during the copy.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

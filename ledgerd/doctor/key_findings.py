@@ -1,6 +1,6 @@
 """Reports which keys and secrets are stored unencrypted.
 
-Source: docs/operate/key-protection.md, "Check it".
+Source: docs/operate/keys.md, "Check the protection".
 """
 
 from __future__ import annotations

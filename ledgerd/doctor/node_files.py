@@ -1,6 +1,6 @@
 """Checks the keys and configuration of standalone nodes and agents in a restored backup or a snapshot.
 
-Source: docs/operate/node.md, "Back up and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

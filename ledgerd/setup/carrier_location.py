@@ -122,5 +122,5 @@ def find_plain_node_home(option: Path | None = None) -> Path | None:
 
 def needs_billing_error(node_home: Path, hint: str = "") -> ConfigError:
     """Return the error for a command that only a carrier can run."""
-    hint = hint or "For billing, move the node with ledgerctl adopt; see docs/operate/separate-services.md"
+    hint = hint or "For billing, move the node with ledgerctl adopt; see docs/operate/upgrade.md"
     return ConfigError("this command needs billing, which a standalone node lacks", where=str(node_home), hint=hint)

@@ -50,7 +50,7 @@ class Costs(NamedTuple):
 
 
 class SplitService(MonthsService):
-    """A service that bills some of the partners, set up as in docs/operate/several-services.md."""
+    """A service that bills some of the partners, set up as in docs/operate/workers.md."""
 
     # A call between the partners of other services is not its own.
     ROUTED_FATES = (*MonthsService.ROUTED_FATES, "other")

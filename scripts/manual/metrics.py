@@ -7,6 +7,7 @@ placeholder instead of a service. The tests of each service compare these tables
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -83,3 +84,8 @@ def metrics_table(program: str, page: Path) -> str:
             text += f" Labels: {', '.join(unnamed)}."
         rows.append((f"`{name_of(family)}`", kind_of(family), to_markdown(text, page)))
     return table(("metric", "kind", "meaning"), rows)
+
+
+def with_metric_tables(text: str, page: Path) -> str:
+    """Return a page with the tables for which it has marks. Only the site has them, because a scrape has the same."""
+    return re.sub(r"<!-- (\w+) metrics: listed on the site -->", lambda mark: metrics_table(mark[1], page), text)

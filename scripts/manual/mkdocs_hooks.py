@@ -24,10 +24,13 @@ from manual.commands import PROGRAMS, program_page
 from manual.commonmark import adapt
 from manual.http_api import http_api_page
 from manual.markup import DOCS, ROOT
+from manual.metrics import with_metric_tables
 
 LINK = re.compile(r"\[(?P<text>[^\]]*)\]\((?P<path>[^)#:\s]+)(?P<anchor>#[^)]*)?\)")
 ENTRY = re.compile(r"^- \[(.+?)\]\((.+?)\)", re.MULTILINE)
-"""The title and the link of a page in docs/README.md."""
+"""The title and the link of a page in an index."""
+OWN_INDEXES = {"Develop": "develop", "Specification": "spec", "Decision records": "adr"}
+"""The sections that docs/README.md does not list, with their directories."""
 PROJECT = "project"
 """The site's directory for files of the repository that are outside docs/."""
 MERMAID = ROOT / "node_modules" / "@mermaid-js" / "tiny" / "dist" / "mermaid.tiny.js"
@@ -56,7 +59,7 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     if page.file.abs_src_path is None:
         return adapt(markdown)
     source, directory = Path(page.file.abs_src_path), Path(page.file.src_uri).parent
-    relinked = LINK.sub(lambda link: _relink(link, source, directory), markdown)
+    relinked = LINK.sub(lambda link: _relink(link, source, directory), with_metric_tables(markdown, source))
     return adapt(relinked)
 
 
@@ -84,18 +87,24 @@ def _generated_pages() -> Iterator[tuple[str, str]]:
 
 
 def _navigation(pages: list[str]) -> list[object]:
-    """Return the sections of docs/README.md. Pages that it does not list follow the others of their directory."""
+    """Return the sections of the indexes. Pages that they do not list follow the others of their directory."""
     contents = DOCS / "README.md"
-    navigation: list[object] = [{"Contents": contents.name}]
-    text = contents.read_text()
-    all_listed = {_uri_of(_target(link, contents)) for _, link in ENTRY.findall(text)}
+    sections = {text.partition("\n")[0]: _entries(text, contents) for text in contents.read_text().split("\n## ")[1:]}
+    for title, directory in OWN_INDEXES.items():
+        index = DOCS / directory / "README.md"
+        sections[title] = {_uri_of(index): "Contents"} | _entries(index.read_text(), index)
+    all_listed = {uri for listed in sections.values() for uri in listed}
     unlisted = [uri for uri in pages if uri not in all_listed]
-    for section in text.split("\n## ")[1:]:
-        listed = {_uri_of(_target(link, contents)): title for title, link in ENTRY.findall(section)}
-        directory = Path(next(iter(listed))).parent
-        others = [uri for uri in unlisted if Path(uri).parent == directory]
-        navigation.append({section.partition("\n")[0]: [*({title: uri} for uri, title in listed.items()), *others]})
+    navigation: list[object] = [{"Contents": contents.name}]
+    for title, listed in sections.items():
+        others = [uri for uri in unlisted if Path(uri).parent == Path(next(iter(listed))).parent]
+        navigation.append({title: [*({name: uri} for uri, name in listed.items()), *others]})
     return navigation
+
+
+def _entries(text: str, index: Path) -> dict[str, str]:
+    """Return the title of each page that a part of an index lists, by its address."""
+    return {_uri_of(_target(link, index)): title for title, link in ENTRY.findall(text)}
 
 
 def _linked_project_files() -> list[Path]:

@@ -6,16 +6,12 @@ import re
 from functools import partial
 from pathlib import Path
 
-from manual import figures, metrics, month_tables, options
+from manual import figures, month_tables, options
 from manual.markup import DOCS, ROOT
 
 GENERATORS = {
     "node options": options.node_options,
     "agent options": options.agent_options,
-    "node metrics": partial(metrics.metrics_table, "node"),
-    "agent metrics": partial(metrics.metrics_table, "agent"),
-    "settlement metrics": partial(metrics.metrics_table, "settlement"),
-    "service metrics": partial(metrics.metrics_table, "service"),
     "benchmark conditions": figures.conditions_list,
     "headline figures": figures.headline_table,
     "month jobs": month_tables.jobs_table,

@@ -1,6 +1,6 @@
 """Verifies blocks one after the other, each computed again from its raw bytes.
 
-Source: docs/audit/audit-checks.md, "What is checked, in order".
+Source: docs/spec/audit-checks.md, "What is checked, in order".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Runs the checks of an audit on a Dask cluster. All workers need the same release of the program.
 
-Source: docs/audit/large-audits.md, "Across machines".
+Source: docs/audit/audit.md, "Across machines".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A precheck can only confirm that a signature or transaction is valid. The auditor itself checks whatever was not
 confirmed, so the verdict does not depend on the number of processes.
 
-Source: docs/audit/large-audits.md, "Across cores".
+Source: docs/audit/audit.md, "Across cores".
 """
 
 from __future__ import annotations

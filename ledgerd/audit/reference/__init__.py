@@ -2,7 +2,7 @@
 
 ``python -m ledgerd.audit.reference chain.export genesis.json``
 
-It is written from docs/spec/protocol.md, docs/spec/rules.md and docs/audit/audit-checks.md, and imports only ``ecdsa``,
+It is written from docs/spec/protocol.md, docs/spec/rules.md and docs/spec/audit-checks.md, and imports only ``ecdsa``,
 ``msgpack`` and the standard library. It is slow and simple on purpose.
 """
 

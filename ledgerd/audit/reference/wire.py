@@ -23,7 +23,7 @@ class Refused(Exception):
     """Raised for invalid data, which must be refused.
 
     Attributes:
-        where: the field, named as in docs/audit/audit-checks.md; empty for the whole value.
+        where: the field, named as in docs/spec/audit-checks.md; empty for the whole value.
         what: one sentence without a full stop.
         height: None if it is not known here.
         is_element: whether ``where`` begins with the index of an array, and not with the name of a field.

@@ -1,6 +1,6 @@
 """Measures free space, size and growth of a data directory, and warns of key files that other users can read.
 
-Source: docs/operate/service.md, "The disk".
+Source: docs/operate/sizing.md, "The disk".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A command gives what it creates to the owner of the directory. A daemon cannot do that for each file, so it refuses to
 run as root there. A directory of root's own, as in a container, needs neither.
 
-Source: docs/operate/service.md, "Work as root".
+Source: docs/start/set-ups.md, "Work as root".
 """
 
 from __future__ import annotations

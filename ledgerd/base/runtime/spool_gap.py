@@ -1,6 +1,6 @@
 """Records that a spool has lost CDRs which it had accepted, until the operator confirms that they were resent.
 
-Source: docs/operate/service.md, "After a restore".
+Source: docs/operate/backup.md, "After a restore".
 """
 
 from __future__ import annotations

@@ -143,7 +143,7 @@ def _audit_source(files: CarrierFiles, jobs: int | None, show: ShowProgress) -> 
     if problem := next((each for each in report.problems if each.check not in _CHECKS_OF_HISTORY), None):
         hint = (
             "Run ledger-verify carrier to list all problems. To export the files as they are, use --no-vault. "
-            'For repairs, see docs/operate/carrier-chain.md, "Before a statement is signed"'
+            'For repairs, see docs/operate/settlement-service.md, "Before a statement is signed"'
         )
         raise LedgerError(f"the audit of the {files.kind} failed: {problem}", hint=hint)
     if report.undecided:

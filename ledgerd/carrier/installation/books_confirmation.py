@@ -1,6 +1,6 @@
 """Records a person's confirmation that restored books are complete.
 
-Source: docs/operate/service.md, "After a restore".
+Source: docs/operate/backup.md, "After a restore".
 """
 
 from __future__ import annotations

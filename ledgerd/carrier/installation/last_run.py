@@ -4,7 +4,7 @@ A chain without peers has nobody to compare its clock with. One block with a fut
 retention would delete data early. The modification time of the empty file ``last-run`` says when the service last ran;
 it can be updated on a full disk. ``ledgerctl confirm-clock`` sets that time too, which a running service notices.
 
-Source: docs/operate/service.md, "The clock".
+Source: docs/operate/node.md, "The clock".
 """
 
 from __future__ import annotations

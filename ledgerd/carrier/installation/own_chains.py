@@ -2,7 +2,7 @@
 
 They are on the carrier's chain, whose only member is the carrier. A former chain has a single account.
 
-Source: docs/operate/carrier-chain.md, "What is stored".
+Source: docs/operate/settlement-service.md, "What is stored".
 """
 
 from __future__ import annotations

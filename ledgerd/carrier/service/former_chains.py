@@ -1,6 +1,6 @@
 """Retires the chains that have a single partner without ledgerd, and opens one when it is read.
 
-Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
+Source: docs/reference/stored-data.md, "Former chains".
 """
 
 from __future__ import annotations

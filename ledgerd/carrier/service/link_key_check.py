@@ -1,6 +1,6 @@
 """Finds the partners whose calls would be recorded with outdated link keys, and so could never be matched.
 
-Source: docs/operate/service.md, "Missing link keys".
+Source: docs/operate/backup.md, "Missing link keys".
 """
 
 from __future__ import annotations

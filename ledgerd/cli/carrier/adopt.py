@@ -1,6 +1,6 @@
 """``ledgerctl adopt``: moves separately run services into a carrier's directory.
 
-Source: docs/operate/separate-services.md, "Move to `ledgerd serve`".
+Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
 from __future__ import annotations

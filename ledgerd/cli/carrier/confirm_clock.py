@@ -1,6 +1,6 @@
 """``ledgerctl confirm-clock``: lets the service start after a long stop, or follow a far step of the clock.
 
-Source: docs/operate/service.md, "The clock".
+Source: docs/operate/node.md, "The clock".
 """
 
 from __future__ import annotations

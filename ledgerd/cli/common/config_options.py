@@ -1,6 +1,6 @@
 """Adds a command-line option for each option of a service's configuration.
 
-Source: docs/reference/configuration.md, "Options"; docs/connect/agent.md, "Options".
+Source: docs/reference/configuration.md, "Options"; docs/reference/configuration.md, "A separate agent".
 """
 
 from __future__ import annotations

@@ -189,12 +189,12 @@ def _print_created(settings: NodeSettings, kept: list[Path]) -> None:
         if settings.passphrase_file is None:
             print_line(
                 "As a service, the node needs its passphrase in the systemd credential ledgerd.passphrase, or in the "
-                "file that passphrase_file names. See docs/operate/key-protection.md."
+                "file that passphrase_file names. See docs/operate/keys.md."
             )
         if any(path.parent == settings.home and not is_encrypted_file(path) for path in kept):
             print_line(f"To encrypt the existing keys too, run: ledgerctl passphrase {shlex.quote(str(settings.home))}")
     if is_token_uri(settings.node_key) or is_token_uri(settings.submit_key):
-        print_line("The node's user needs access to the token and its PIN. See docs/operate/key-protection.md.")
+        print_line("The node's user needs access to the token and its PIN. See docs/operate/keys.md.")
     print_line("")
 
 

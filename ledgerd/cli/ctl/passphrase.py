@@ -1,6 +1,6 @@
 """``ledgerctl passphrase``: encrypts keys and secrets, or changes or removes their passphrase.
 
-Source: docs/operate/key-protection.md, "A passphrase".
+Source: docs/operate/keys.md, "A passphrase".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl compare``: compares the call files of two carriers.
 
-Source: docs/settle/settlement.md, "Compare two files".
+Source: docs/settle/invoices.md, "Compare two files".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledger-settle``: runs a separate settlement service, and reports its transit margin.
 
-Source: docs/operate/separate-services.md, "The settlement service".
+Source: docs/operate/settlement-service.md, "Beside a node".
 """
 
 from __future__ import annotations

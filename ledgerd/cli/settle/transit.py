@@ -1,6 +1,6 @@
 """``ledger-settle transit``: shows the margin on calls that went from one partner to another.
 
-Source: docs/operate/separate-services.md, "Transit calls".
+Source: docs/operate/settlement-service.md, "Transit calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Writes the calls in a packet capture to a CSV file, which can then be compared like any other.
 
-Source: docs/connect/captures.md, "Compare with a partner".
+Source: docs/connect/hep.md, "Compare with a partner".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Only the carrier reads that chain, so its partner references need not hide which records share a partner.
 
-Source: docs/operate/carrier-chain.md, "What is stored".
+Source: docs/operate/settlement-service.md, "What is stored".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Only the country code, the length and leading zeros are checked: unlike the assigned ranges, they rarely change.
 
-Source: docs/settle/origin-rates.md, "Invalid callers".
+Source: docs/settle/rate-decks.md, "Invalid callers".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Two services in one group each get only some of the messages, and both get those of a partition that changes hands.
 
-Source: docs/operate/several-services.md, "Give each service its own group".
+Source: docs/operate/workers.md, "Give each service its own group".
 """
 
 from __future__ import annotations

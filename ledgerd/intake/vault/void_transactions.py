@@ -3,7 +3,7 @@
 No block has such a transaction, but the vault still names it as the records' position. With the setup time, a search
 finds the record that counted. The times are public on the chain.
 
-Source: docs/operate/release-notes.md, "Standbys from 1.2.0".
+Source: docs/operate/release-notes.md, "From earlier releases".
 """
 
 from __future__ import annotations

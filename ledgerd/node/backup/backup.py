@@ -1,6 +1,6 @@
 """Creates and restores backups.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The file format of backups: a tar archive whose last member has the checksums of all others.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Records that a carrier's books may lack an interval, until a person confirms that they are complete.
 
-Source: docs/operate/service.md, "After a restore".
+Source: docs/operate/backup.md, "After a restore".
 """
 
 from __future__ import annotations

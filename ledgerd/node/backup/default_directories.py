@@ -1,6 +1,6 @@
 """Chooses what a backup takes if no directory is named.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

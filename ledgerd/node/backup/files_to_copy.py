@@ -1,6 +1,6 @@
 """Lists the files that a backup contains, and keeps them unchanged while they are copied.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

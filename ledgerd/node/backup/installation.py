@@ -1,6 +1,6 @@
 """Finds what a carrier's directories contain: the data of nodes, agents and settlement services, and other files.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ The program that makes the backup talks to the process through a socket::
 
 Each answer of the process, except K, is preceded by its length (4 bytes).
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Backs up and restores whole directories: keys, configuration, and the data of every service that runs in them.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

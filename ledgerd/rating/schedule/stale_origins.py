@@ -3,7 +3,7 @@
 A workbook's groups and surcharges are stored as one rate for each list of callers, so a later deck continues such a
 rate only if it has the same list.
 
-Source: docs/settle/origin-rates.md, "Amendments".
+Source: docs/settle/rate-decks.md, "Amendments with origins".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The directory is built from copies, below ``STAGING``. The old services are retired only when it is complete, and
 ``carrier.toml`` is moved into place last. So at no time can both the old and the new node start.
 
-Source: docs/operate/separate-services.md, "Move to `ledgerd serve`".
+Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
 from __future__ import annotations

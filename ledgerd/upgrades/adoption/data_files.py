@@ -2,7 +2,7 @@
 
 CDRs without a record go to the intake, which routes and counts them like new ones. Signed records stay with the vault.
 
-Source: docs/operate/separate-services.md, "Move to `ledgerd serve`".
+Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reads the configuration of a separately run node, agent and settlement service, and finds their files.
 
-Source: docs/operate/separate-services.md, "Move to `ledgerd serve`".
+Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Every release refuses a data directory whose ``FORMAT`` it does not know, so that file is replaced. The marker beside it
 has the original, and the carrier's directory.
 
-Source: docs/operate/separate-services.md, "Move to `ledgerd serve`".
+Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
 from __future__ import annotations

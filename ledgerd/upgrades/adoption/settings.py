@@ -1,6 +1,6 @@
 """Translates the options of separate services into the settings files of a carrier's directory.
 
-Source: docs/operate/separate-services.md, "Move to `ledgerd serve`".
+Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
 from __future__ import annotations

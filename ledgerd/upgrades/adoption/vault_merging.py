@@ -1,6 +1,6 @@
 """Adds the records of one vault to another that has the same member secret. Erased fields stay erased.
 
-Source: docs/operate/separate-services.md, "Move to `ledgerd serve`".
+Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The account is copied to a hidden directory, and one rename makes the copy the account. Until then, a crash leaves the
 former chain as it was. What follows the rename is repeated at each start.
 
-Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
+Source: docs/reference/stored-data.md, "Former chains".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Names the packaged units that will refuse to start because a listener lacks TLS. The package runs it on an upgrade.
 
-Source: docs/operate/release-notes.md, "From 1.8.0".
+Source: docs/operate/release-notes.md, "From earlier releases".
 """
 
 from __future__ import annotations

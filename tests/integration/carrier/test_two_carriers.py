@@ -256,7 +256,9 @@ def test_a_carrier_alone_checks_its_first_invoice(machines):
     alpha, page = machines["alpha"], "docs/start/first-invoice.md"
     (alpha.folder / "examples").symlink_to(ROOT / "examples")
     (alpha.folder / "upload.py").write_text(UPLOAD)
-    for command in (line for block in blocks_of(page) for line in logical_lines(block.commands)):
+    for command in (
+        line for block in blocks_of(page) if block.section == "Steps" for line in logical_lines(block.commands)
+    ):
         if command.endswith("&"):
             alpha.start(command.removesuffix("&"))
         else:
@@ -279,11 +281,11 @@ def test_a_newcomer_connects_a_platform_to_the_service(machines):
 
 def test_the_call_from_the_tutorials_program_is_billed(machines):
     alpha = machines["alpha"]
-    page = "docs/start/first-call.md"
+    page = "docs/start/first-invoice.md"
     text = (ROOT / page).read_text()
     (alpha.folder / "examples").symlink_to(ROOT / "examples")
     (alpha.folder / "program.py").write_text(re.search(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)[1])
-    (block,) = blocks_of(page)
+    (block,) = (block for block in blocks_of(page) if block.section == "Price a call from Python")
     *set_up, serve = logical_lines(block.commands)
     for command in set_up:
         alpha.run(command)

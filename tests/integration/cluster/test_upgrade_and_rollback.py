@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -43,17 +44,18 @@ def hand_in(node: Machine, call_id: str) -> None:
 
 def type_section(section: str, node: Machine, program: Path) -> None:
     """Type a section's commands, except for systemctl and apt, on a node's machine that has the earlier program."""
-    (block,) = (one for one in blocks_of("docs/operate/node.md") if one.section == section)
+    (block,) = (one for one in blocks_of("docs/operate/upgrade.md") if one.section == section)
     places = {
         "/var/lib/ledgerd": node.place.data,
         "/etc/ledgerd": node.place.home,
-        "/mnt/backup/node": node.place.home,
+        "/mnt/backup/ledgerd": node.place.home,
         "ledgerctl": f"{program}/.venv/bin/python {program}/.venv/bin/ledgerctl",
     }
     for line in logical_lines(block.commands):
         if not re.match(r"systemctl|apt ", line):
             typed = re.sub("|".join(places), lambda found: str(places[found[0]]), line)
-            subprocess.run(typed, shell=True, check=True, cwd=program)
+            environment = os.environ | {"LEDGERD_HOME": str(node.place.home)}
+            subprocess.run(typed, shell=True, check=True, cwd=program, env=environment)
 
 
 def check_backup(data: Path) -> None:
@@ -83,7 +85,7 @@ def backlog_of(node: Machine) -> int:
 def change_release(node: Machine, earlier: Release, program: Path) -> None:
     """Upgrade a node, or set it back to the earlier release; return when the next one may follow."""
     if node.release is not None:
-        type_section("Upgrade a node or agent", node, program)
+        type_section("Upgrade", node, program)
     else:
         wait_until("the spool is empty", lambda: backlog_of(node) == 0)
     node.terminate()
@@ -91,7 +93,7 @@ def change_release(node: Machine, earlier: Release, program: Path) -> None:
     if node.release is not None:
         upgrade_stopped(node)
     else:
-        type_section("Roll back a node or agent", node, program)
+        type_section("Roll back", node, program)
         node.release = earlier
     node.start()
     node.wait_ready()

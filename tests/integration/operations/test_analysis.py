@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import subprocess
-import sys
 from collections import defaultdict
 from itertools import islice
 from pathlib import Path
@@ -25,11 +23,9 @@ from ledgerd.cli import ledgerctl
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
 from tests.integration.api_node import MEMBER, NOW_MS, ApiNode, sign
-from tests.integration.dask_kit import dask_cluster
 
 TEXT = (Path(__file__).parents[3] / "docs" / "settle" / "analysis.md").read_text()
 QUESTIONS = dict(re.findall(r"^## (.+?)\n.*?```sql\n(.+?)```", TEXT, flags=re.MULTILINE | re.DOTALL))
-(YEAR,) = re.findall(r"^```python\n(.+?)```", TEXT, flags=re.MULTILINE | re.DOTALL)
 RECORDS = list(islice(generate_records(Traffic(seed=8, start_ms=NOW_MS - 3 * 3_600_000)), 400))
 TWICE = next(record for record in RECORDS if talk_ms(record) > 0)
 OTHER_CALL_ID = msgspec.structs.replace(TWICE, call_commitment=bytes(16))
@@ -128,19 +124,3 @@ async def test_which_calls_were_recorded_more_than_once(ask):
         Leg(TWICE.leg).name.lower(), talk_ms(TWICE) / 1000, 3, 2,
     )  # fmt: skip
     assert [int(found.partition("/")[2]) for found in row["places"]] == [place, 0, 1]
-
-
-async def test_a_cluster_answers_as_one_machine_does(ask, tmp_path):
-    """Two days' files, which a worker each reads."""
-    days = tmp_path / "days"
-    days.mkdir()
-    for number in range(2):
-        one = f"(SELECT * FROM 'calls.parquet' WHERE epoch_ms(setup_utc) % 2 = {number})"
-        duckdb.sql(f"COPY {one} TO '{days / f'{number}.parquet'}'")
-    (tmp_path / "year.py").write_text(YEAR)
-    with dask_cluster(tmp_path) as cluster:
-        command = [sys.executable, "year.py", cluster.address, str(days)]
-        done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=True)
-    rows = [[cell.strip() for cell in line.split("│")[1:-1]] for line in done.stdout.splitlines() if MEMBER in line]
-    names = ("carrier", "leg", "attempts", "answer_seizure_percent", "mean_call_s")
-    assert rows == [[str(row[name]) for name in names] for row in ask("How many calls are answered")]

@@ -24,6 +24,7 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster.kit import SkewedNode, make_final, signing
 from tests.integration.cluster_kit import Feeder, WarmAgent, get, is_final, running_cluster
+from tests.manual import read_metrics_page
 from tests.metric_kit import PROMTOOL, check_with_promtool, families_of, faults_of
 from tests.waiting import WAIT_S, wait_until
 
@@ -189,7 +190,7 @@ def has_metrics_as_documented(url: str) -> None:
         scrape = response.read().decode()
     assert faults_of(scrape) == []
     assert PROMTOOL is None or check_with_promtool(scrape) == ""
-    documented = (Path(__file__).parents[3] / "docs" / "reference" / "metrics.md").read_text()
+    documented = read_metrics_page()
     assert [name for name in families_of(scrape) if f"| `{name}` |" not in documented] == []
 
 

@@ -27,11 +27,11 @@ from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
 from tests.integration.operations.kit import FOLDER, ROOT, Rule, rules
 from tests.ledgerd.levels.rated_calls import post_rated_calls
-from tests.manual import commands_of, read_page
+from tests.manual import commands_of, read_metrics_page, read_page
 from tests.metric_kit import LABELS_OF_EVERYTHING, PROMTOOL
 from tests.waiting import wait_until
 
-METRICS_MD = (ROOT / "docs" / "reference" / "metrics.md").read_text()
+METRICS_MD = read_metrics_page()
 LABELS = {
     name: set(re.findall(r"`(\w+)`", text))
     for name, text in re.findall(r"^\| `(\w+)` \| (?:gauge|counter|histogram) \| (.+) \|$", METRICS_MD, re.MULTILINE)

@@ -22,7 +22,7 @@ from tests.waiting import WAIT_S, wait_until
 
 pytestmark = pytest.mark.usefixtures("token_for_reading")
 
-PAGE = "docs/operate/node.md"
+PAGES = ("docs/operate/node.md", "docs/operate/backup.md", "docs/operate/keys.md")
 PROGRAMS = Path(sys.executable).parent
 NEEDS_OTHER_USERS = re.compile(r"chown |install -d -o |journalctl ")
 
@@ -60,7 +60,7 @@ class Member:
         return text.replace("http://127.0.0.1:8080", self.place.url)
 
     def type(self, section, number=0):
-        block = [block for block in blocks_of(PAGE) if block.section == section][number]
+        block = [block for page in PAGES for block in blocks_of(page) if block.section == section][number]
         environment = {
             "PATH": f"{PROGRAMS}{os.pathsep}{os.environ['PATH']}",
             "HOME": str(self.root),
@@ -141,13 +141,12 @@ def test_a_node_goes_through_a_rotation_a_lost_disk_and_a_repair(tmp_path):
         alpha.wait_for_records(1)
         assert "alpha" in alpha.type("Record calls")
 
-        assert "replaces" in alpha.type("Change keys and members")
-        assert "Waiting for approval" in alpha.type("Change keys and members", 1)
+        assert "replaces" in alpha.type("Change the submit key")
 
-        printed = alpha.type("Back up and restore")
+        printed = alpha.type("Back up")
         assert ("verified" in printed, "warning" in printed) == (True, False)
         alpha.stop()
-        alpha.type("After a lost disk")
+        alpha.type("Restore")
         leave_unsent_cdr(alpha, 2)
         beta.wait_for_records(2)
 

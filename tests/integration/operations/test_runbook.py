@@ -236,7 +236,7 @@ def test_peer_that_sends_forged_data_is_identified(network: Network) -> None:
 
 def test_doctor_compares_the_nodes_and_agents_that_it_is_given(network: Network, tmp_path) -> None:
     operator, nodes, _ = network
-    (block,) = (one for one in blocks_of("docs/operate/separate-services.md") if one.section == "Separate services")
+    (block,) = (one for one in blocks_of("docs/operate/runbook.md") if one.section == "Several nodes and agents")
     command = block.commands.replace("https://10.0.0.1:8080", nodes[0].url).replace(
         "https://10.0.0.2:8080", nodes[1].url
     )

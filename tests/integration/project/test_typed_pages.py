@@ -39,7 +39,7 @@ ACCEPT_SOLE_PRODUCER = """ledgerctl() {
 }"""
 """Only one of the desk's two members has a node, of which the doctor warns. Any other finding fails the command."""
 ELSEWHERE = {
-    ("docs/operate/carrier-chain.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
+    ("docs/operate/settlement-service.md", "Checkpoints"): (1, "tests/integration/legs/test_checkpoints.py"),
     ("docs/settle/traffic.md", "Traffic"): (1, "tests/integration/service/test_traffic.py"),
     ("docs/audit/audit.md", "Check a single month"): (1, "tests/integration/audit/test_month_only.py"),
     ("docs/audit/audit.md", "Receipts"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
@@ -48,7 +48,7 @@ ELSEWHERE = {
     ("docs/audit/light-client.md", "Check consistency"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/light-client.md", "Comparing nodes"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/transparency-log.md", "Publish signed notes"): (1, f"{VERIFY}/test_verify_light.py"),
-    ("docs/audit/audit-checks.md", "A second implementation"): (2, f"{VERIFY}/test_verify_reference.py"),
+    ("docs/spec/audit-checks.md", "A second implementation"): (2, f"{VERIFY}/test_verify_reference.py"),
     ("docs/start/first-invoice.md", "Steps"): (2, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/start/two-carriers.md", "Steps"): (8, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/start/two-carriers.md", "Other commands"): (1, "tests/integration/carrier/test_two_carriers.py"),
@@ -78,10 +78,10 @@ ELSEWHERE = {
         1,
         "tests/integration/carrier/backoffice/trunks/test_one_sided_calls.py",
     ),
-    ("docs/operate/several-services.md", "Enter every trunk in every service"): (2, BILLED_ELSEWHERE),
-    ("docs/operate/several-services.md", "Move a partner"): (2, BILLED_ELSEWHERE),
+    ("docs/operate/workers.md", "Enter every trunk in every service"): (2, BILLED_ELSEWHERE),
+    ("docs/operate/workers.md", "Move a partner"): (2, BILLED_ELSEWHERE),
     ("docs/operate/service.md", "Start it"): (1, "scripts/packaging/trial-service"),
-    ("docs/operate/service.md", "Assign trunks"): (1, "tests/integration/service/test_three_carriers.py"),
+    ("docs/operate/trunks.md", "Assign an address or a field"): (1, "tests/integration/service/test_three_carriers.py"),
     ("docs/operate/privacy.md", "Erase personal data"): (
         1,
         "tests/integration/carrier/upkeep/erasures/service/test_erasure.py",
@@ -93,7 +93,6 @@ ELSEWHERE = {
     ("docs/operate/keys.md", "Replace a lost node key"): (2, "tests/integration/cluster/test_wrong_files.py"),
     ("docs/audit/carrier-audit.md", "Audit a carrier"): (1, "tests/integration/carrier/audit/test_carrier_audit.py"),
     ("docs/audit/carrier-audit.md", "Export for an auditor"): (1, "tests/integration/project/test_demo.py"),
-    ("docs/operate/service.md", "Backup and restore"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/snapshots.md", "Back up with restic"): (2, "tests/integration/operations/test_snapshots.py"),
     ("docs/operate/snapshots.md", "Restore a snapshot"): (1, "tests/integration/operations/test_snapshots.py"),
     ("docs/operate/snapshots.md", "After an erasure"): (1, "tests/integration/operations/test_snapshots.py"),
@@ -101,7 +100,7 @@ ELSEWHERE = {
     ("docs/operate/workers.md", "Add a worker"): (3, "tests/integration/carrier/mediation/workers/test_workers.py"),
     ("docs/operate/availability.md", "Take over"): (1, "tests/integration/carrier/test_availability.py"),
     ("docs/operate/availability.md", "A member without a node"): (4, "tests/integration/carrier/test_availability.py"),
-    ("docs/start/first-call.md", "Steps"): (1, "tests/integration/carrier/test_two_carriers.py"),
+    ("docs/start/first-invoice.md", "Price a call from Python"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/connect/kamailio.md", "With the development cluster"): (
         1,
         "tests/integration/project/test_wheel.py",
@@ -111,25 +110,25 @@ ELSEWHERE = {
     ("docs/operate/pairs.md", "Add a trunk"): (1, PAIRS),
     ("docs/operate/pairs.md", "If a gateway changes Call-IDs"): (1, PAIRS),
     ("docs/operate/pairs.md", "Compare"): (1, PAIRS),
-    ("docs/operate/node.md", "Upgrade a node or agent"): (
+    ("docs/operate/upgrade.md", "Upgrade"): (
         1,
         "tests/integration/cluster/test_upgrade_and_rollback.py",
     ),
-    ("docs/operate/separate-services.md", "Move to `ledgerd serve`"): (
+    ("docs/operate/upgrade.md", "Move to `ledgerd serve`"): (
         1,
         "tests/integration/upgrades/adoption/test_adopt.py",
     ),
-    ("docs/operate/node.md", "Roll back a node or agent"): (
+    ("docs/operate/upgrade.md", "Roll back"): (
         1,
         "tests/integration/cluster/test_upgrade_and_rollback.py",
     ),
-    ("docs/operate/separate-services.md", "Separate services"): (1, "tests/integration/operations/test_runbook.py"),
+    ("docs/operate/runbook.md", "Several nodes and agents"): (1, "tests/integration/operations/test_runbook.py"),
     ("docs/operate/node.md", "Run it as a service"): (3, NODE_PAGE),
     ("docs/operate/node.md", "Record calls"): (1, NODE_PAGE),
-    ("docs/operate/node.md", "Back up and restore"): (1, NODE_PAGE),
-    ("docs/operate/node.md", "After a lost disk"): (1, NODE_PAGE),
+    ("docs/operate/backup.md", "Back up"): (1, NODE_PAGE),
+    ("docs/operate/backup.md", "Restore"): (1, NODE_PAGE),
     ("docs/operate/node.md", "Repair the store"): (1, NODE_PAGE),
-    ("docs/operate/node.md", "Change keys and members"): (2, NODE_PAGE),
+    ("docs/operate/keys.md", "Change the submit key"): (2, NODE_PAGE),
     ("docs/operate/members.md", "Replace a dead producer"): (2, "tests/integration/cluster/test_dead_producer.py"),
     ("docs/operate/members.md", "Practise"): (1, "tests/integration/cluster/test_govern_alone.py"),
     ("docs/connect/own-number.md", "1. A key and a number certificate (5 minutes)"): (

@@ -279,9 +279,8 @@ def test_one_scrape_has_every_part_of_every_chain(carriers):
 def test_the_commands_in_the_manual_work(carriers):
     alpha = carriers.alpha
     before = alpha.carrier.trunks.read_text()
-    # These need the Debian package or a lost directory. test_typed_pages.py says what types them.
-    elsewhere = {"Start it", "Work as root", "Upgrade", "Backup and restore", "Missing link keys"}
-    blocks = [block for block in blocks_of("docs/operate/service.md") if block.section not in elsewhere]
+    sections = {"docs/operate/trunks.md": "Assign an address or a field", "docs/operate/service.md": "Check it"}
+    blocks = [block for page, title in sections.items() for block in blocks_of(page) if block.section == title]
     said = ""
     for line in (line for block in blocks for line in logical_lines(block.commands)):
         # On a busy machine the doctor may need longer, and report missed slots.

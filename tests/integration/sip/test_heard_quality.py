@@ -117,7 +117,7 @@ async def test_each_way_records_what_the_phones_heard(seed: int, tmp_path: Path)
         }
     faults = {way: find_faults(records, scripts, heard) for way, records in ways.items()}
     faults["ledger.cfg"] = without_relay_limits(faults["ledger.cfg"])
-    # docs/connect/captures.md, "Limits": a listener that receives nothing reports no loss.
+    # docs/connect/hep.md, "Limits of captures": a listener that receives nothing reports no loss.
     faults["capture"].pop(ONE_WAY_BEYOND_RELAY, None)
     assert faults == {"ledger.cfg": {}, "HEP": {}, "capture": {}}, json.dumps(faults)
     assert {record.quality.method for record in ways["ledger.cfg"].values() if record.quality} == {method}

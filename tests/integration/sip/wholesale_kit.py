@@ -17,7 +17,7 @@ from tests.integration.proxy_kit import CONFIG
 from tests.integration.sip.wholesale_model import CALLS, CUSTOMERS, GATEWAYS, SILENT, WITH_REINVITE, WITHOUT_ACK, Trunk
 from tests.manual import read_section
 
-GUIDE = read_section("kamailio-proxy", "Failover")
+GUIDE = read_section("kamailio", "Failover")
 RING_MS = 500
 SILENT_MS = 8_000
 """When the proxy gives up on a gateway. The others must respond by then, also on a busy machine."""

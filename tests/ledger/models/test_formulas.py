@@ -1,4 +1,4 @@
-"""The formulas in use, each computed over the same ten networks: the table of ``docs/reference/quality.md``."""
+"""The formulas in use, each computed over the same ten networks: the table of ``docs/spec/quality-models.md``."""
 
 import csv
 from pathlib import Path
@@ -40,7 +40,7 @@ def test_formulas_in_use_differ_by_up_to_four():
 
 
 def test_the_guide_shows_this_table():
-    guide = (ROOT / "docs" / "reference" / "quality.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs" / "spec" / "quality-models.md").read_text(encoding="utf-8")
     for formula in FORMULAS:
         line = next(line for line in guide.splitlines() if line.startswith(f"| `{formula.__name__}` |"))
         cells = [cell.strip() for cell in line.strip("|").split("|")]

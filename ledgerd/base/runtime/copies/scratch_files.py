@@ -4,7 +4,7 @@ All files and folders of a copy begin with one stem, such as ``copy-0123456789ab
 process has a lock on ``STEM.lock``, which the kernel releases however that process ends. An age would not do, because
 a large backup takes days. The lock file may list other directories in which the same process has copies.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

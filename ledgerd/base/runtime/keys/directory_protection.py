@@ -4,7 +4,7 @@ Every file is decrypted in memory before the first is written, so a wrong passph
 replaced atomically. Writing the marker is the moment at which a new passphrase applies: before it, the old one opens
 every file, and after it, the new one does. A removal deletes the marker last.
 
-Source: docs/operate/key-protection.md, "A passphrase".
+Source: docs/operate/keys.md, "A passphrase".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Gets passphrases from a file, a systemd credential or the terminal. No argument or variable ever contains one.
 
-Source: docs/operate/key-protection.md, "Give programs the passphrase".
+Source: docs/operate/keys.md, "Give programs the passphrase".
 """
 
 from __future__ import annotations

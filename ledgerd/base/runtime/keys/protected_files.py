@@ -4,7 +4,7 @@ A directory is protected if it has the file ``MARKER``, an encrypted secret that
 passphrase. It is empty, except during a change of passphrase: it then has the earlier ones, so that the new passphrase
 also opens the files that have not been rewritten yet.
 
-Source: docs/operate/key-protection.md, "A passphrase".
+Source: docs/operate/keys.md, "A passphrase".
 """
 
 from __future__ import annotations

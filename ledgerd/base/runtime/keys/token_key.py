@@ -7,7 +7,7 @@ A token that hangs therefore delays the loop only once.
 A signature that has begun cannot be interrupted. The deadline therefore counts from the start of a signature, which may
 first wait as long again for its turn.
 
-Source: docs/operate/key-protection.md, "A hardware token".
+Source: docs/operate/keys.md, "A hardware token".
 """
 
 from __future__ import annotations

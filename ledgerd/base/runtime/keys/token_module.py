@@ -4,7 +4,7 @@ Many modules recover, or notice a token that has returned, only when they are in
 the sessions of all the module's tokens, and a login may take longer than a signature is allowed to. A failing key
 therefore resets the module at once only if no other key works, and otherwise every ``RESET_INTERVAL_S``.
 
-Source: docs/operate/key-protection.md, "A hardware token".
+Source: docs/operate/keys.md, "A hardware token".
 """
 
 from __future__ import annotations

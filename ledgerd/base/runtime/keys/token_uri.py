@@ -1,6 +1,6 @@
 """Parses the ``pkcs11:`` URI (RFC 7512) of a private key in a hardware token.
 
-Source: docs/operate/key-protection.md, "A hardware token".
+Source: docs/operate/keys.md, "A hardware token".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Passes requests under ``/chains/NAME`` to a chain's API, and to an account's former chain for its earlier records.
 
-Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
+Source: docs/reference/stored-data.md, "Former chains".
 """
 
 from __future__ import annotations

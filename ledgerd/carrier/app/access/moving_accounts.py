@@ -1,6 +1,6 @@
 """Gives the routes of an account with a chain of its own their true answers, while and after it moves.
 
-Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
+Source: docs/reference/stored-data.md, "Former chains".
 """
 
 from __future__ import annotations

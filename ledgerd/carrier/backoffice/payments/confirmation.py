@@ -1,6 +1,6 @@
 """The route that confirms the books after a restore.
 
-Source: docs/operate/service.md, "After a restore".
+Source: docs/operate/backup.md, "After a restore".
 """
 
 from __future__ import annotations

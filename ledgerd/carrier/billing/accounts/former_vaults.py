@@ -1,6 +1,6 @@
 """Reads the numbers of the calls that an account brought from its former chain, whose vault still has them.
 
-Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
+Source: docs/reference/stored-data.md, "Former chains".
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ back, and they then have no price. The same happens on a machine that gets a CDR
 recorded it, and after a return to a disk snapshot, whose only trace is a record that no agent knows. On
 the carrier's chain, it happens if the database is rebuilt while the vault is an older copy.
 
-Source: docs/operate/service.md, "After a restore".
+Source: docs/operate/backup.md, "After a restore".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The accounts in a settlement folder that are based on our records alone.
 
-Source: docs/operate/carrier-chain.md, "What is stored".
+Source: docs/operate/settlement-service.md, "What is stored".
 """
 
 from __future__ import annotations

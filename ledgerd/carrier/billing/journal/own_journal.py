@@ -24,7 +24,7 @@ Each check but the last changes no file:
 
 Tests: tests/ledgerd/carrier/billing/journal, and tests/integration/service/test_rate_changes.py.
 
-Source: docs/operate/carrier-chain.md, "What is stored".
+Source: docs/operate/settlement-service.md, "What is stored".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A step of the schedule counts once the journal names it. That orders it among the closed periods, and reveals a schedule
 that was lost or rolled back.
 
-Source: docs/operate/carrier-chain.md, "What is stored".
+Source: docs/operate/settlement-service.md, "What is stored".
 """
 
 from __future__ import annotations

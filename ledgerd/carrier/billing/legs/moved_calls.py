@@ -1,6 +1,6 @@
 """Stores the calls that an account brought from its former chain, so that its amounts do not depend on that chain.
 
-Source: docs/operate/release-notes.md, "One chain for all partners without ledgerd".
+Source: docs/reference/stored-data.md, "Former chains".
 """
 
 from __future__ import annotations

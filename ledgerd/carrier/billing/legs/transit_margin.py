@@ -1,6 +1,6 @@
 """Calculates the margin on transit calls: the charge to the partner that sent a call, less the next partner's charge.
 
-Source: docs/operate/separate-services.md, "Transit calls".
+Source: docs/operate/settlement-service.md, "Transit calls".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A rebuilt database has exactly these legs, so rebuilding it removes any difference.
 
-Source: docs/operate/carrier-chain.md, "Before a statement is signed".
+Source: docs/operate/settlement-service.md, "Before a statement is signed".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Whatever changes such a day has the account's calls read from the chain again.
 
-Source: docs/operate/carrier-chain.md, "Drop old calls".
+Source: docs/operate/settlement-service.md, "Drop old calls".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Every block has the records of many partners. One pass sorts them into a temporary file without a name, so that closing
 all accounts reads the chain once.
 
-Source: docs/operate/carrier-chain.md, "Before a statement is signed".
+Source: docs/operate/settlement-service.md, "Before a statement is signed".
 """
 
 from __future__ import annotations

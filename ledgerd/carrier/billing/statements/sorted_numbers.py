@@ -4,7 +4,7 @@ Every segment of the vault has calls of all partners, so looking them up by part
 The numbers wait in a temporary file under the vault's temporary key, which an erasure or a changed route destroys.
 Whatever the file lacks is then read from the vault itself, so the result never depends on the file.
 
-Source: docs/operate/carrier-chain.md, "Before a statement is signed".
+Source: docs/operate/settlement-service.md, "Before a statement is signed".
 """
 
 from __future__ import annotations

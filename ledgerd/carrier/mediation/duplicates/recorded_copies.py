@@ -1,6 +1,6 @@
 """The recorded calls that are listed as possible duplicates, until a person has dismissed them.
 
-Source: docs/operate/release-notes.md, "From 1.4.0".
+Source: docs/operate/release-notes.md, "From earlier releases".
 """
 
 from __future__ import annotations

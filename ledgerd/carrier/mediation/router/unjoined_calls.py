@@ -1,6 +1,6 @@
 """Finds the answered calls of a period whose documents the router has not joined yet.
 
-Source: docs/operate/service.md, "Calls that are still arriving".
+Source: docs/operate/service.md, "Reconciliation".
 """
 
 from __future__ import annotations

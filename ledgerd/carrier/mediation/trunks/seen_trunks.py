@@ -3,7 +3,7 @@
 A trunk may be the address or extension of a person, so it is stored encrypted, and deleted once it has been unused for
 some weeks. Its field and its network remain, so that a new trunk can be ruled out for earlier calls.
 
-Source: docs/operate/service.md, "Assign trunks".
+Source: docs/operate/trunks.md, "Assign an address or a field".
 """
 
 from __future__ import annotations

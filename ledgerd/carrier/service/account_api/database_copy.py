@@ -1,6 +1,6 @@
 """Writes a copy of the settlement database, which may take hours, for as long as it grows and is still wanted.
 
-Source: docs/operate/service.md, "Backup and restore".
+Source: docs/operate/backup.md, "Back up and restore".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The file is encrypted with a key that only the two mailbox keys on the chain yield, so only the partner can read it, and
 nobody else can have written it. It does not go on the chain, where the keys could never be deleted.
 
-Source: docs/operate/service.md, "Missing link keys".
+Source: docs/operate/backup.md, "Missing link keys".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Lists who took each step of the disputes and notes that a statement bills, for its PDF and workbook.
 
-Source: docs/operate/settlement-service.md, "Documents".
+Source: docs/operate/settlement-service.md, "Review a statement".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl trunks``: shows and changes by which addresses and CDR fields each partner's calls are recognised.
 
-Source: docs/operate/service.md, "Assign trunks".
+Source: docs/operate/trunks.md, "Assign an address or a field".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Stores how far a source was read in the spool's directory, so that a restored spool resumes from its own position.
 
-Source: docs/operate/service.md, "After a restore".
+Source: docs/operate/backup.md, "After a restore".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Turns a packet capture into CDRs, as a stream, and reports what in it could not be used.
 
-Source: docs/connect/captures.md.
+Source: docs/connect/hep.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds the RTP streams of a call, although other calls use the same ports before, after or at the same time.
 
-Source: docs/connect/captures.md, "Voice quality".
+Source: docs/connect/hep.md, "Voice quality in a capture".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Trunks: the addresses and CDR fields that show who is at each end of a call.
 
-Source: docs/operate/service.md, "Assign trunks".
+Source: docs/operate/trunks.md, "Assign an address or a field".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Slots follow the wall clock, so a node with a wrong clock would seal in slots of other producers. Correcting the clock
 is the task of NTP.
 
-Source: docs/operate/service.md, "The clock".
+Source: docs/operate/node.md, "The clock".
 """
 
 from __future__ import annotations

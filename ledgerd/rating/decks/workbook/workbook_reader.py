@@ -1,6 +1,6 @@
 """Reads one file of a rate deck with all its sheets. Each sheet is used, or is a question if it has codes or prices.
 
-Source: docs/settle/deck-sheets.md.
+Source: docs/settle/rate-decks.md.
 """
 
 from __future__ import annotations

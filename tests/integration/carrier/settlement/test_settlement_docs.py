@@ -31,7 +31,7 @@ pytestmark = [
     pytest.mark.usefixtures("token_for_reading"),
 ]
 
-PAGES = ("settlement", "partners", "disputes", "balances", "settlement-service", "rates", "separate-services")
+PAGES = ("invoices", "partners", "disputes", "balances", "settlement-service", "rates")
 TEXT = "\n".join(read_page(page) for page in PAGES)
 YESTERDAY_MS = wall_ms() // DAY_MS * DAY_MS - DAY_MS
 DATE = datetime.fromtimestamp(YESTERDAY_MS / 1000, UTC).date().isoformat()

@@ -22,10 +22,11 @@ from ledgerd.node.api.pairs.metrics import PairMetrics
 from ledgerd.node.core.monitoring.node_status import KafkaExportStatus
 from p2p.messages import TYPE_BYTES, Peers
 from tests.integration.api_node import KEY, NOW_MS, STRANGER, ApiNode
+from tests.manual import read_metrics_page
 from tests.metric_kit import PROMTOOL, Family, check_with_promtool, families_of, faults_of
 
 ROOT = Path(__file__).parents[4]
-OF_NODES, _ = (ROOT / "docs" / "reference" / "metrics.md").read_text().split("\n## ledger-agent\n")
+OF_NODES, _ = read_metrics_page().split("\n## ledger-agent\n")
 
 
 @pytest.fixture(scope="module")

@@ -110,7 +110,7 @@ def acc_lines(call):
 
 def adopt(alpha, home):
     """Type the manual's command with this installation's files."""
-    (block,) = (each for each in blocks_of("docs/operate/separate-services.md") if "adopt" in each.commands)
+    (block,) = (each for each in blocks_of("docs/operate/upgrade.md") if "adopt" in each.commands)
     (command,) = (line for line in logical_lines(block.commands) if line.startswith("ledgerctl adopt"))
     places = {
         "/etc/ledgerd/node.toml": alpha.node.place.config,

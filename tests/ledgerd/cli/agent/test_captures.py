@@ -1,4 +1,4 @@
-"""A packet capture is read wherever a file of CDRs is: docs/connect/captures.md."""
+"""A packet capture is read wherever a file of CDRs is: docs/connect/hep.md."""
 
 from __future__ import annotations
 

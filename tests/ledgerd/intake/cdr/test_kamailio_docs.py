@@ -15,7 +15,7 @@ CONFIG, INCLUDE, ACC, REPORTS, CALLS = (
     (ROOT / "docs" / "kamailio" / f"{name}.cfg").read_text()
     for name in ("kamailio", "ledger", "kamailio-acc", "vq-reports", "calls")
 )
-DOCUMENT = read_page("kamailio") + read_page("kamailio-proxy")
+DOCUMENT = read_page("kamailio")
 FIELDS = read_section("cdr-fields", "Kamailio")
 VOICE_METRICS = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
 ARRANGED = (ROOT / "docs" / "connect" / "calls.md").read_text()

@@ -46,7 +46,7 @@ def test_default_join_wait_matches_the_document():
 
 
 def test_every_member_is_documented():
-    table = read_section("quality-reports", "Player reports")
+    table = read_section("voice-metrics", "Player reports")
     first = " ".join(line.split("|")[1] for line in table.splitlines() if line.startswith("|"))
     assert set(re.findall(r"`(\w+)`", first)) == {*NAMES, "IGen", "I11", "I13", "I23"}
 

@@ -19,10 +19,9 @@ from ledgerd.node.programs.ledger_agent import read_join_timeouts
 from tests.manual import read_page
 
 ROOT = Path(__file__).parents[4]
-DOCUMENT = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
-FORMATS = read_page("quality-reports")
+DOCUMENT, FORMATS = read_page("voice-metrics").split("\n## Formats\n")
 RTPENGINE, REPORT, XR = (
-    FORMATS.split(f"\n## {title}")[1].split("\n## ")[0] for title in ("rtpengine", "RFC 6035", "RFC 3611")
+    FORMATS.split(f"\n### {title}")[1].split("\n### ")[0] for title in ("rtpengine", "RFC 6035", "RFC 3611")
 )
 
 

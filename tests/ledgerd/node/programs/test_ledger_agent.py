@@ -34,6 +34,7 @@ from ledgerd.intake.config.options import (
 from ledgerd.intake.vault.reference_secrets import write_reference_secrets
 from ledgerd.node.programs.ledger_agent import _owner_of_submit_key, partner_references_of
 from tests.ledgerd.intake.agent.agent_kit import GENESIS, KEY, MEMBER, SECRET
+from tests.manual import read_metrics_page
 
 DOCS = Path(__file__).parents[4] / "docs"
 DOCUMENT = (DOCS / "connect/agent.md").read_text()
@@ -129,7 +130,7 @@ async def test_every_metric_is_in_the_document(tmp_path: Path) -> None:
     found |= {"ledger_agent_watch_packets_total", "ledger_agent_window_left_seconds"}
     found |= {"ledger_agent_watch_sip_messages_total", "ledger_agent_watch_sip_doubts_total"}
     await agent.stop()
-    table = (DOCS / "reference/metrics.md").read_text().partition("\n## ledger-agent\n")[2]
+    table = read_metrics_page().partition("\n## ledger-agent\n")[2]
     rows = re.findall(r"^\| `(ledger_agent_\w+)(?:\{[^`]*)?` \| (gauge|counter|histogram) \|", table, re.MULTILINE)
     assert sorted(name for name, _ in rows) == sorted(found)
     assert [name for name, kind in rows if (kind == "counter") != name.endswith("_total")] == []

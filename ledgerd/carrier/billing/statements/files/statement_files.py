@@ -1,6 +1,6 @@
 """Writes a statement as a PDF, and as a CSV file of every call from which its total can be recomputed.
 
-Source: docs/operate/settlement-service.md, "Documents".
+Source: docs/operate/settlement-service.md, "Review a statement".
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ A proxy without the dialog module writes no CDRs, but these lines:
 - an INVITE that failed is a whole call. If its field ``setup_time`` is empty, it is a re-INVITE instead, and changes
   nothing.
 
-docs/reference/cdr-fields.md describes the fields, and docs/connect/kamailio-proxy.md the configuration.
+docs/reference/cdr-fields.md describes the fields, and docs/connect/kamailio.md the configuration.
 """
 
 from __future__ import annotations

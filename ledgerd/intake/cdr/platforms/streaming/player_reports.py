@@ -1,6 +1,6 @@
 """Adapter for video players, which post a JSON document at the end of a session.
 
-docs/reference/quality-reports.md lists its fields. Instead of these, a document may have the statistics of Shaka
+docs/connect/voice-metrics.md lists its fields. Instead of these, a document may have the statistics of Shaka
 Player in ``stats``, or the input of ITU-T P.1203. If it has ``sent`` by the viewer's clock and ``received`` by the
 server's clock, all times are corrected by the difference.
 """

@@ -1,4 +1,4 @@
-"""docs/operate/several-services.md: services that divide the partners together bill what one would."""
+"""docs/operate/workers.md: services that divide the partners together bill what one would."""
 
 import asyncio
 import json

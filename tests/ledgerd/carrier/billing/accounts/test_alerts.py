@@ -33,6 +33,7 @@ from ledgerd.intake.config.options import Address
 from ledgerd.setup.free_ports import free_ports
 from tests.ledgerd.carrier.settlement.live_days import Carrier, follow
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
+from tests.manual import read_metrics_page
 from tests.metric_kit import families_of, faults_of
 from tests.waiting import wait_until
 
@@ -176,12 +177,7 @@ def test_exported_metrics_match_the_documentation(ours: Carrier) -> None:
     text = generate_latest(registry).decode()
     assert faults_of(text) == []
     found = families_of(text)
-    document = (
-        (Path(__file__).parents[5] / "docs" / "reference" / "metrics.md")
-        .read_text()
-        .partition("\n## ledger-settle\n")[2]
-        .partition("\n## ")[0]
-    )
+    document = read_metrics_page().partition("\n## ledger-settle\n")[2].partition("\n## ")[0]
     rows = dict(re.findall(r"^\| `(\w+)` \| \w+ \| (.+) \|$", document, re.MULTILINE))
     assert {name.removesuffix("_info") for name in rows} == {name.removesuffix("_info") for name in found}
     labels = {label for family in found.values() for label in family.labels}

@@ -1,4 +1,4 @@
-"""docs/operate/several-services.md: at any time, a trunk is billed in exactly one service."""
+"""docs/operate/workers.md: at any time, a trunk is billed in exactly one service."""
 
 import shlex
 
@@ -17,7 +17,8 @@ def test_the_manuals_commands_move_a_partner(tmp_path):
     for name in ("old", "new"):
         (tmp_path / name).mkdir()
     old, new = (make_carrier(tmp_path / name, "alpha") for name in ("old", "new"))
-    for block, carrier in zip(blocks_of("docs/operate/several-services.md"), (old, new, new, old), strict=True):
+    blocks = [block for block in blocks_of("docs/operate/workers.md") if "ledgerctl trunks" in block.commands]
+    for block, carrier in zip(blocks, (old, new, new, old), strict=True):
         succeed(*shlex.split(block.commands, comments=True)[1:], "--home", carrier.path)
     assert describe(old) == [("beta", False, "", "2027-03-01"), ("alpha", True, "2027-03-01", "")]
     assert describe(new) == [("alpha", True, "", "2027-03-01"), ("beta", False, "2027-03-01", "")]

@@ -317,7 +317,7 @@ def test_the_document_shows_tables_that_work_and_names_every_option() -> None:
     ]
     assert len(watched) >= 5
     assert all(adapter_for(watch, ADAPTERS) for watch in watched)
-    table = read_section("agent-options", "Watches")
+    table = read_section("configuration", "Watches")
     named = re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE)
     assert sorted(named) == sorted(watched_files._FOLDER_OPTIONS | watched_files._FOLLOW_OPTIONS)
 

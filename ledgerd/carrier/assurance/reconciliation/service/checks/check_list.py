@@ -1,7 +1,7 @@
 """The list of all checks, and how they are run.
 
 A fact or a gross fault stops a closing, and a suspicion is a notice. What the data cannot show is a limit in
-docs/settle/wrong-bills.md, and no reason for a further check. Each check must pass the months in
+docs/settle/closing.md, and no reason for a further check. Each check must pass the months in
 tests/integration/carrier/assurance/reconciliation/service/checks/test_honest_months.py.
 
 Source: docs/settle/closing.md, "What stops a closing".

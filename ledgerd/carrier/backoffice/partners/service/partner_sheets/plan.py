@@ -1,6 +1,6 @@
 """Finds what a spreadsheet of partners would add, and adds it. Existing partners and trunks are never changed.
 
-Source: docs/settle/many-partners.md, "Add partners from a spreadsheet".
+Source: docs/settle/own-records.md, "Add partners from a spreadsheet".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds the products in a spreadsheet of partners that may be misspelt, so that their calls would have no price.
 
-Source: docs/settle/many-partners.md, "Add partners from a spreadsheet".
+Source: docs/settle/own-records.md, "Add partners from a spreadsheet".
 """
 
 from __future__ import annotations

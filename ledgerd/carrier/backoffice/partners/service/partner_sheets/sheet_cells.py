@@ -1,6 +1,6 @@
 """Converts the cells of a spreadsheet of partners to terms and trunks. Its functions raise ConfigError or FieldError.
 
-Source: docs/settle/many-partners.md, "Add partners from a spreadsheet".
+Source: docs/settle/own-records.md, "Add partners from a spreadsheet".
 """
 
 from __future__ import annotations

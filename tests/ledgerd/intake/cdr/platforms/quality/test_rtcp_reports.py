@@ -116,7 +116,7 @@ def test_invalid_report_is_named(report: object) -> None:
 
 
 def test_documented_example_yields_the_expected_figures() -> None:
-    text = (ROOT / "docs" / "reference" / "quality-reports.md").read_text().partition("\n## RFC 3550")[2]
+    text = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text().partition("\n### RFC 3550")[2]
     example = text.partition("```json\n")[2].partition("```")[0]
     heard = {quality.observer: quality.average for quality in make_rtcp_xr({}).parse(example.encode()).qualities}
     # Times are in 1/65,536 s.
