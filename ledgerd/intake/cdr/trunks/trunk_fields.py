@@ -21,11 +21,12 @@ NUMBER_FIELD: Final = re.compile(
 """Finds the names of fields with a telephone number, such as VOS3000's ``calleetogatewaye164``."""
 _FIGURE: Final = r"(?<![a-z])(?:cost|price|rate|fee|charge|amount|duration|time|billing)(?![a-z])"
 TRUNK_FIELD: Final = re.compile(
-    rf"(?!.*(?:header|sip_[a-z]{{0,2}}h_|\.|{NUMBER_FIELD.pattern}|{_FIGURE}))"
+    rf"(?!only_from_trunk$|.*(?:header|sip_[a-z]{{0,2}}h_|\.|{NUMBER_FIELD.pattern}|{_FIGURE}))"
     r"(?:.*(?:trunk|gateway|carrier|realm|remote.address|DeviceName).*|(?:dst)?channel)",
     re.IGNORECASE,
 )
-"""Matches the names of fields that may name a trunk. SIP headers are left out, because callers choose them."""
+"""Matches the names of fields that may name a trunk. SIP headers are left out, because callers choose them,
+and so is the mark that ledger.cfg puts on a rejected call."""
 NUMBER_VALUES_MIN: Final = 5
 """A field with this many different telephone numbers has those of the calls. Fewer may be the names of SIP accounts."""
 _NATIONAL_DIGITS_MIN: Final = 8

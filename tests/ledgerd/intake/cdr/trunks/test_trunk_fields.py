@@ -21,3 +21,8 @@ def test_numbers_in_other_fields_are_hidden():
     trunks = [*public, *accounts, *of_calls, Trunk("callertogatewaye164", "12125550100")]
     assert without_numbers(trunks, may_see_numbers=False) == public
     assert without_numbers(trunks, may_see_numbers=True) == public + accounts
+
+
+def test_the_mark_of_a_rejected_call_names_no_trunk():
+    rejected = json.dumps({"sip_code": "404", "only_from_trunk": "1"})
+    assert [trunk.value for trunk in trunks_of_cdr("192.0.2.1", rejected)] == ["192.0.2.1"]
