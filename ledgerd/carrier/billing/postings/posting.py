@@ -138,8 +138,14 @@ def sum_never_billed(books: Books, dispute_id: bytes) -> int | None:
     ruling = next((ruling for ruling in books.rulings if ruling.dispute_id == dispute_id), None)
     if ruling is None or ruling.day not in books.closed_by:
         return None
-    # A later dispute about the same calls must not take them.
-    earlier = [other for other in books.rulings if other.height < ruling.height]
+    billed = {entry.reference for each in books.statements if each.height < ruling.height for entry in each.entries}
+    # A later dispute about the same calls must not take them. Nor must a lapsed one that no statement has billed yet,
+    # such as the claim that a lower offer replaces.
+    earlier = [
+        other
+        for other in books.rulings
+        if other.height < ruling.height and (other.outcome != "lapsed" or other.dispute_id in billed)
+    ]
     with_nothing = replace(books, rulings=[*earlier, ruling._replace(outcome="settled", result=0)])
     # As a settled dispute without calls, it still takes back whatever has been billed for it, as in the other sum.
     without = replace(books, rulings=[*earlier, ruling._replace(outcome="settled", result=0, calls=(), whole=0)])

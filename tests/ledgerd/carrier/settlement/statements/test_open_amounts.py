@@ -136,6 +136,30 @@ def test_a_dispute_foretells_the_next_statement(pair: Carriers, sender: str, unb
     assert any("according to beta's records" in line for line in told) == (not result)
 
 
+@pytest.mark.parametrize(("sender", "unbilled"), [("alpha", 4), ("beta", 0)])
+@pytest.mark.parametrize("is_withdrawn", [False, True])
+def test_a_second_claim_foretells_the_next_statement(
+    pair: Carriers, sender: str, unbilled: int, is_withdrawn: bool
+) -> None:
+    """No statement has billed the end of the first claim, so the second starts from the agreed one, too."""
+    settle(pair, getattr(pair, sender), MONTH, force=True)
+    first = claim(pair, pair.alpha, MONTH, "duration")
+    if is_withdrawn:
+        answer(pair.alpha, first, "withdraw")
+        second = claim(pair, pair.alpha, MONTH, "duration", amount="3")
+    else:
+        answer(pair.beta, first, "reject")
+        second = answer_dispute(pair.alpha.client, first, "counter", amount="3").id
+    assert never_billed(pair, second) == {f"{unbilled}.00"}
+    answer(pair.beta, second, "accept")
+    assert -sum(Decimal(amount) for *_, amount in adjustments(pair)) == 3 - unbilled
+
+    pair.call("later", at(32), 60)
+    pair.chain.heartbeat(2 * DAY_MS)
+    settle(pair, pair.beta, "2027-02-01")
+    assert never_billed(pair, second) == {f"{unbilled}.00"}
+
+
 def test_the_refund_after_a_withdrawn_claim_is_under_the_dispute_that_wins_it(pair: Carriers) -> None:
     """The first claim's call was billed at beta's figure. The second claim has it too, and one that was not."""
     first = claim(pair, pair.alpha, MONTH, "duration")
