@@ -336,6 +336,7 @@ async def test_a_node_without_settlement_says_so(page: Page, node: DevNode, faul
     await show(page, node)
     await expect(page.get_by_role("navigation", name="Views").get_by_role("link", name="Governance")).to_be_visible()
     await expect(page.get_by_role("link", name="Settlement")).to_have_count(0)
+    await expect(page.locator("footer")).to_contain_text("Pairs · Blocks")
     for bookmark in ("settlement", "settlement?period=latest", "settlement/disputes"):
         await page.goto("about:blank")
         await show(page, node, bookmark)

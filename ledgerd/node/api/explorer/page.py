@@ -20,7 +20,7 @@ from ledgerd.node.api.context import CONTEXT
 PAGE: Final = "index.html"
 CUSTOMERS_PAGE: Final = "customers.html"
 SERVICE_PAGE: Final = "service.html"
-_SETTLEMENT_LINK: Final = re.compile(rb'<a href="#/settlement"[^>]*>Settlement</a>(?: \xc2\xb7 )?')
+_SETTLEMENT_LINK: Final = re.compile(rb'<a href="#/settlement"[^>]*>Settlement</a>(?: \xc2\xb7\s)?')
 """Matches the tab, and the link in the footer with the dot after it."""
 
 

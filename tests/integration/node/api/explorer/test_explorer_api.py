@@ -282,7 +282,7 @@ async def test_page_files_are_served_with_security_headers_and_etags(api):
         if address == "/":
             # This node has no settlement service.
             expected = expected.replace(b'<a href="#/settlement" data-tab="settlement">Settlement</a>', b"")
-            expected = expected.replace('<a href="#/settlement">Settlement</a> · '.encode(), b"")
+            expected = expected.replace('<a href="#/settlement">Settlement</a> ·\n'.encode(), b"")
         assert body == expected
         async with api.client.get(address, headers={"If-None-Match": f'"x", W/{etag}'}) as response:
             assert (response.status, await response.read()) == (304, b"")
