@@ -32,7 +32,8 @@ pytestmark = [
 ]
 
 PAGES = ("invoices", "partners", "disputes", "balances", "settlement-service", "rates")
-TEXT = "\n".join(read_page(page) for page in PAGES)
+# test_profile_options.py runs the command of this section, on the sample files.
+TEXT = "\n".join(read_page(page).partition("\n## Supplier profiles\n")[0] for page in PAGES)
 YESTERDAY_MS = wall_ms() // DAY_MS * DAY_MS - DAY_MS
 DATE = datetime.fromtimestamp(YESTERDAY_MS / 1000, UTC).date().isoformat()
 ARBITER = PrivateKey.from_seed(b"an arbiter")
