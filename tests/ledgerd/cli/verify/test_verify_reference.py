@@ -117,7 +117,7 @@ def test_documented_commands_succeed(
     run: Run, export: Path, receipt: Path, genesis_file: Path, ok: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """As audit-checks.md has them, in a folder with these files; scripts of the project have their own tests."""
-    guide = (Path(__file__).parents[4] / "docs" / "audit" / "audit-checks.md").read_text()
+    guide = (Path(__file__).parents[4] / "docs" / "spec" / "audit-checks.md").read_text()
     section = guide.partition("\n## A second implementation\n")[2].partition("\n## ")[0]
     commands = re.findall(r"^\$ ((?!\./scripts/)[^#\n]*)", section, flags=re.MULTILINE)
     for path, name in ((export, "chain.export"), (receipt, "receipt.json"), (genesis_file, "genesis.json")):
