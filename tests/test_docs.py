@@ -263,18 +263,23 @@ def headings_of(path: Path) -> set[str]:
 def test_cited_sections_of_the_manual_exist() -> None:
     """Alerts, errors, the doctor, pages and comments name a section by its title or its anchor."""
     headings = {named(path): headings_of(path) for path in DOCS.rglob("*.md")}
-    citation = re.compile(r'(docs/[\w/-]+\.md)(?:, \\?"([^"\\]+)\\?"|#([\w-]+)|, ([A-Z][^."\n]+)\."$)', re.MULTILINE)
+    citation = re.compile(r'(docs/[\w/-]+\.md)(?:, \\?"([^"\\]+)\\?"|#([\w-]+)|, ([A-Z][^."\n]+)[."])')
 
     def anchor_of(title: str) -> str:
         return re.sub(r"[^\w-]", "", "-".join(title.lower().split()))
+
+    def without_line_breaks(source: str) -> str:
+        comments_joined = re.sub(r"\n *(?:#|//|\*) ", " ", source)
+        return re.sub(r'(?<=[^"] )"\n *f?"', "", comments_joined)
 
     files = [path for path in tracked_files() if path.suffix != ".md" and not named(path).startswith("tests/")]
     cited = [
         (named(path), page, "".join(forms))
         for path in files
-        for page, *forms in citation.findall(re.sub(r"\n *(?:#|//|\*) ", " ", path.read_text(errors="replace")))
+        for page, *forms in citation.findall(without_line_breaks(path.read_text(errors="replace")))
     ]
-    assert {"docs/monitoring/alerts.yml", "ledgerd/pairs/comparison.py"} <= {name for name, _, _ in cited}
+    examples = {"docs/monitoring/alerts.yml", "ledgerd/doctor/link_findings.py", "ledgerd/pairs/comparison.py"}
+    assert examples <= {name for name, _, _ in cited}
     missing = [each for each in cited if anchor_of(each[2]) not in map(anchor_of, headings.get(each[1], ()))]
     assert missing == []
 

@@ -265,7 +265,7 @@ def _check_link_keys(chain: Chain) -> Iterator[DoctorFinding]:
         what = f"the link key of the account with {min(lost)} is missing, so its calls are not billed"
         todo = (
             "Restore this file from a backup that was made after you added the partner. Without one, restore the whole "
-            "directory. See docs/operate/service.md, Backup and restore"
+            "directory. See docs/operate/backup.md, Restore"
         )
         yield bad("files", str(chain.links), what, todo)
 

@@ -267,7 +267,7 @@ def _missing_link_keys(chain: Chain, partner: str) -> DoctorFinding:
     todo = (
         f"Restore this file from a backup made after the agreement. Otherwise, ask {partner} to run ledgerctl "
         f"agreement export-keys {chain.carrier.name} FILE, and run ledgerctl agreement import-keys {partner} FILE. "
-        "See docs/operate/service.md, Missing link keys"
+        "See docs/operate/backup.md, Missing link keys"
     )
     return bad("chain", f"chain {chain.name}", what, todo)
 

@@ -231,7 +231,7 @@ KINDS: Final[Mapping[ItemKind, Kind]] = {
                 "{size}{with_partner} delivered to a chain whose directory is missing",
                 "Put that directory back into chains/, or restore your latest backup. If you moved it to separate "
                 "services, replace the partner's trunks with your own that are billed elsewhere. "
-                "See docs/operate/service.md, Backup and restore",
+                "See docs/operate/backup.md, Restore",
                 needs_operator=True,
             ),
             "surplus": Advice(

@@ -21,7 +21,7 @@ from ledgerd.carrier.installation.directory import Chain
 
 RESTORE_EVERYTHING: Final = (
     "No other node has this chain, so stop the service, move the carrier's directory aside, and restore all of it "
-    "with ledgerctl restore. See docs/operate/service.md, Backup and restore"
+    "with ledgerctl restore. See docs/operate/backup.md, Restore"
 )
 
 

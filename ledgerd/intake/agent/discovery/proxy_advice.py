@@ -22,7 +22,7 @@ _REJECTION: Final = r'.*\b(?:sl_send_reply|send_reply|t_reply)\s*\(\s*"?(?!40[17
 _LOCAL_RESPONSE: Final = r"event_route\s*\[\s*(?:sl|tm):local-response\s*\]"
 _ONLY_NAT: Final = r"if\s*\(\s*!\s*\(\s*isflagset\(FLT_NATS\)\s*\|\|\s*isbflagset\(FLB_NATB\)\s*\)\s*\)\s*return\b"
 _RELAYING: Final = r".*\brtpengine_(?:manage|offer)\s*\("
-_SEE_RELAY: Final = 'See "Relay all calls" in docs/connect/kamailio.md'
+_SEE_RELAY: Final = 'See docs/connect/kamailio.md, "Relay all calls"'
 
 
 def can_record_refusals(own: Sequence[ScriptLine]) -> bool:
