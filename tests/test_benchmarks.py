@@ -90,8 +90,8 @@ def test_tables_show_the_latest_run_of_each_module(tmp_path: Path, monkeypatch: 
     assert published.part_table("wan", page) == published.NOT_MEASURED
     (row,) = published.peers_table(page).splitlines()[2:]
     assert row.startswith("| Tessera | 98,800 | - | - | - | - |")
-    origin, *caveats = published.conditions_list(page).splitlines()
-    assert origin.endswith(": all figures.")
+    machine, *caveats = published.conditions_list(page).splitlines()
+    assert machine == f"- With {document['runs']['peers']['machine']}: all figures."
     assert caveats == [
         "- With `--size 0.5`: `wholesale`.",
         "- With other load on the machine: `wholesale`.",

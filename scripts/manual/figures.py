@@ -205,14 +205,12 @@ def peers_table(page: Path) -> str:
 
 
 def conditions_list(page: Path) -> str:
-    """Return where and when the figures were measured, and which runs were smaller or disturbed."""
+    """Return the machines on which the figures were measured, and which runs were smaller or disturbed."""
     runs = read_figures(page).get("runs", {})
-    by_origin = defaultdict[str, list[str]](list)
+    by_machine = defaultdict[str, list[str]](list)
     by_caveat = defaultdict[str, list[str]](list)
     for module, run in runs.items():
-        # Between two releases, only the commit says which code was measured.
-        program = f"Commit {run['commit']}" if run["commit"] else f"Version {run['version']}"
-        by_origin[f"{program} on {run['date']}, with {run['machine']}"].append(f"`{module}`")
+        by_machine[f"With {run['machine']}"].append(f"`{module}`")
         if run["size"] == "smoke":
             by_caveat["**Not meaningful**, because measured with `--smoke`"].append(f"`{module}`")
         elif run["size"] != 1:
@@ -221,7 +219,7 @@ def conditions_list(page: Path) -> str:
             by_caveat["With other load on the machine"].append(f"`{module}`")
     lines = [
         f"- {condition}: {'all figures' if len(modules) == len(runs) else ', '.join(modules)}.\n"
-        for condition, modules in (by_origin | by_caveat).items()
+        for condition, modules in (by_machine | by_caveat).items()
     ]
     return "".join(lines) or NOT_MEASURED
 
