@@ -22,17 +22,24 @@ from ledgerd.intake.config.options import (
 from manual.markup import table, to_markdown
 
 CHOICES = re.compile(r"^[\w-]+(?: \| [\w-]+)+")
+HEADER = ("TOML key, flag, variable", "default", "meaning")
 
 
 def node_options(page: Path) -> str:
-    return _options(NodeConfig, ENVIRONMENT_PREFIX, page)
+    return table(HEADER, _rows(NodeConfig, ENVIRONMENT_PREFIX, page))
 
 
 def agent_options(page: Path) -> str:
-    return _options(AgentConfig, AGENT_ENVIRONMENT_PREFIX, page)
+    """Return the agent's options. Those that a node has with the same default and meaning are only named."""
+    node_rows = _rows(NodeConfig, AGENT_ENVIRONMENT_PREFIX, page)
+    rows = _rows(AgentConfig, AGENT_ENVIRONMENT_PREFIX, page)
+    shared = ", ".join(row[0].partition("<br>")[0] for row in rows if row in node_rows)
+    own_table = table(HEADER, [row for row in rows if row not in node_rows])
+    note = f"These are [as for a node](#options), but their variables begin with `{AGENT_ENVIRONMENT_PREFIX}`"
+    return f"{own_table}\n{note}: {shared}.\n"
 
 
-def _options(kind: type, prefix: str, page: Path) -> str:
+def _rows(kind: type, prefix: str, page: Path) -> list[tuple[str, str, str]]:
     """An option is described by its help, followed by the docstring below its field, if it has one."""
     details, rows = _field_docstrings(IntakeOptions) | _field_docstrings(kind), []
     for field in option_fields(kind):
@@ -41,7 +48,7 @@ def _options(kind: type, prefix: str, page: Path) -> str:
         names = [name, f"--{name.replace('_', '-')}", prefix + name.upper()] if help_text else [name]
         meaning = to_markdown(f"{text} {details.get(field.name, '')}", page)
         rows.append(("<br>".join(f"`{each}`" for each in names), to_markdown(_default(field), page), meaning))
-    return table(("TOML key, flag, variable", "default", "meaning"), rows)
+    return rows
 
 
 def _spell_choices(match: re.Match[str]) -> str:

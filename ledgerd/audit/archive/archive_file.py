@@ -15,7 +15,7 @@ Numbers are big endian. Frames come in this order:
 
 A file is written in one pass. A single block can be read without the others.
 
-Source: docs/reference/file-formats.md, "Block archive".
+Source: docs/spec/file-formats.md, "Block archive".
 """
 
 from __future__ import annotations

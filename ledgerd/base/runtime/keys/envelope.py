@@ -8,7 +8,7 @@ of a directory share one salt, so a service with hundreds of chains derives the 
 Any other secret has the same envelope under a label of its own. CBC does not detect damage, so the secret's SHA-256
 follows it inside the envelope.
 
-Source: docs/reference/stored-data.md, "Encrypted keys".
+Source: docs/spec/file-formats.md, "Encrypted keys".
 """
 
 from __future__ import annotations

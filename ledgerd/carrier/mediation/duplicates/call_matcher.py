@@ -38,7 +38,7 @@ whole calls, because one source may have a CDR for each side where another has o
 
 Nothing is stored before ``save``, which is part of the step's commit. After a crash, the CDRs are matched again.
 
-Source: docs/operate/duplicates.md.
+Source: docs/spec/matching.md, "Duplicates".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A source is one export, all files in one built-in format, or all that platforms send. It describes each call once, so
 within it only a Call-ID makes two CDRs the same call. Between sources, times and numbers do too.
 
-Source: docs/operate/duplicates.md.
+Source: docs/spec/matching.md, "Duplicates".
 """
 
 from __future__ import annotations

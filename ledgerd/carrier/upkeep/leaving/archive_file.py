@@ -1,6 +1,6 @@
 """The closing archive: one file with a chain's final blocks, its agreed statements, and what one member signed since.
 
-Source: docs/reference/file-formats.md, "Closing archive".
+Source: docs/spec/file-formats.md, "Closing archive".
 """
 
 from __future__ import annotations

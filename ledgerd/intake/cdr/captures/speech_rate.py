@@ -1,6 +1,6 @@
 """Finds the bit rate at which a captured stream codes speech, by the sizes of its packets.
 
-Source: docs/reference/quality.md, "Codec values".
+Source: docs/spec/quality-models.md, "Codec values".
 """
 
 from __future__ import annotations

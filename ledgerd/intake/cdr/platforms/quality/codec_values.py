@@ -2,7 +2,7 @@
 
 The codec registry cannot hold them, because chains pin its hash. All values assume that the receiver conceals losses.
 
-Source: ITU-T G.113 (09/2024), Appendices I, IV and V; docs/reference/quality.md, "Codec values".
+Source: ITU-T G.113 (09/2024), Appendices I, IV and V; docs/spec/quality-models.md, "Codec values".
 """
 
 from __future__ import annotations

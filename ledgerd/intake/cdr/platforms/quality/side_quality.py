@@ -3,7 +3,7 @@
 Each end reports the loss of a whole direction, which crosses both sides. The relay's packet counters show how much of
 it was already missing on arrival, and so on which side it happened.
 
-Source: docs/reference/quality.md, "Each side of a call".
+Source: docs/spec/quality-models.md, "Each side of a call".
 """
 
 from __future__ import annotations
