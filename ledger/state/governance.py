@@ -155,6 +155,12 @@ def keys_in_office(state: State) -> set[bytes]:
     return {producer.key_id for producer in office}
 
 
+def node_key_in(state: State, key_id: bytes) -> KeyEntry | None:
+    """Return a key by its id if a peer may use it: an active node key, or one still in the voting set; else None."""
+    entry = state.key_with_role(key_id, Role.NODE)
+    return state.keys[key_id] if entry is None and key_id in keys_in_office(state) else entry
+
+
 def _change_candidate(state: State, member_id: str, payload: CandidateChange) -> State:
     candidate = payload.candidate
     if candidate is None:

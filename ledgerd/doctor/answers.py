@@ -34,9 +34,10 @@ from ledgerd.base.schemas.pairs import PairSummaryAnswer, TrunkSuggestion
 from ledgerd.base.schemas.records import CountedTwice
 from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
 from ledgerd.intake.agent.inputs.source_states import SourceState
-from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
+from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from ledgerd.node.core.monitoring.slow_votes import SlowVotes
+from ledgerd.node.core.scrubber import ScrubStatus
 from p2p.links import LinkReport
 
 DIGITS_MAX: Final = 20

@@ -81,7 +81,7 @@ from ledgerd.intake.agent.chain_agent import ChainAgent
 from ledgerd.intake.agent.http_api import StatusPages
 from ledgerd.node.api.explorer import page
 from ledgerd.node.api.records.agent_vault_search import find_calls
-from ledgerd.node.programs.agent_call_queries import QUERIES, READING_ROLE
+from ledgerd.node.programs.agent_call_queries import FIND_PATH, QUERIES, READING_ROLE
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 PAGE_ROUTES: Final = (
@@ -225,21 +225,21 @@ async def post_agent_query(request: web.Request) -> web.Response:
     """Answer a query about the calls in a chain's vault."""
     request.app[SERVICE].tokens.require(request, READING_ROLE)
     agent = _agent_of(request)
-    query = QUERIES.get(f"/v1/records/{request.match_info['query']}".encode())
-    if query is None:
+    path = f"/v1/records/{request.match_info['query']}".encode()
+    if path != FIND_PATH and path not in QUERIES:
         raise web.HTTPNotFound
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     runner = _runner_of(request)
     partner = _viewed_partner(request)
     region = agent.profile.region
-    if request.match_info["query"] == "find":
+    if path == FIND_PATH:
         if (former := runner.former_chain(partner)) is None:
             return raw_response(await asyncio.to_thread(find_calls, agent.vault, region, body, partner))
         return raw_response(
             await asyncio.to_thread(find_with_earlier_calls, agent.vault, former, region, body, partner)
         )
     profile = runner.with_present_trunks(agent.profile)
-    ask = partial(query_vaults, runner, agent.vault, lambda vault: query(vault, profile, body), body)
+    ask = partial(query_vaults, runner, agent.vault, lambda vault: QUERIES[path](vault, profile, body), body)
     return raw_response(await asyncio.to_thread(ask))
 
 

@@ -52,7 +52,7 @@ from ledgerd.carrier.service.conversions import Conversions
 from ledgerd.carrier.service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier.service.former_chains import FormerChains
 from ledgerd.carrier.service.own_chain import found_own_chain
-from ledgerd.carrier.service.platform import OpenIntake, RunningIntake, vault_of
+from ledgerd.carrier.service.platform import RunningRouter, StartRouter, vault_of
 from ledgerd.carrier.service.service_tls import ServiceTls
 from ledgerd.intake.agent.building.record_builder import BuilderCopy
 from ledgerd.intake.agent.building.worker_pricing import PricingCopy
@@ -86,9 +86,9 @@ class CarrierService:
 
     api: Address
     listen: Address
-    intake: RunningIntake
+    intake: RunningRouter
 
-    def __init__(self, carrier: Carrier, running_intake: OpenIntake, conversions: Conversions) -> None:
+    def __init__(self, carrier: Carrier, running_intake: StartRouter, conversions: Conversions) -> None:
         """Read the directory. Raises ConfigError."""
         self.carrier = carrier
         self._running_intake = running_intake

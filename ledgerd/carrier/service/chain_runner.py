@@ -58,7 +58,7 @@ from ledgerd.carrier.service.conversions import Conversions
 from ledgerd.carrier.service.destinations import cover_of_agreements
 from ledgerd.carrier.service.link_key_check import LinkKeyState, check_link_keys
 from ledgerd.carrier.service.local_settlement import local_page_requester, wake_after_final_blocks
-from ledgerd.carrier.service.routed_intake import RoutedIntake
+from ledgerd.carrier.service.routed_intake import RoutedPosts
 from ledgerd.carrier.service.settlement_service import SettlementControl, serve_settlement
 from ledgerd.carrier.service.sole_copy import check_no_block_is_lost
 from ledgerd.intake.agent.agent import Agent
@@ -536,7 +536,7 @@ class ChainRunner:
                 stack=stack, app=app, address=address, option=option, tls=tls, limits=limits, clients=clients
             )
         if CONTEXT in app and (reader := app[CONTEXT].vault_reader) is not None:
-            app[CDR_INTAKE] = lambda partner: RoutedIntake(self.chain.name, reader, lambda: self._host.router, partner)
+            app[CDR_INTAKE] = lambda partner: RoutedPosts(self.chain.name, reader, lambda: self._host.router, partner)
             app[ROUTER] = lambda: self._host.router
         drain_on_shutdown(app, STOP_SECONDS)
         runner = web.AppRunner(app, shutdown_timeout=STOP_SECONDS)

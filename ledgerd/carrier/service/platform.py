@@ -22,7 +22,7 @@ from ledgerd.intake.config.options import Address, AgentConfig
 from ledgerd.node.service.vault_maintenance import chain_time_ms
 
 
-class RunningIntake(NamedTuple):
+class RunningRouter(NamedTuple):
     """The router, its HTTP API, the address of that, its workers, and its configured sources."""
 
     router: Router
@@ -32,7 +32,7 @@ class RunningIntake(NamedTuple):
     watches: Sequence[Watch]
 
 
-class OpenIntake(Protocol):
+class StartRouter(Protocol):
     """Starts the intake. Its sources depend on the service, so the service is given this function."""
 
     def __call__(
@@ -44,7 +44,7 @@ class OpenIntake(Protocol):
         *,
         accounts: ChainHost,
         tls: ssl.SSLContext | None,
-    ) -> AbstractAsyncContextManager[RunningIntake]:
+    ) -> AbstractAsyncContextManager[RunningRouter]:
         """Return a context that accepts and routes CDRs. Raises ConfigError or StoreError."""
 
 

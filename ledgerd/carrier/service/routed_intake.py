@@ -7,7 +7,7 @@ Terms:
 - A *record key* identifies a record in the chain's *vault*, its private store. A signed record also has a *position*:
   its transaction and its index in it.
 
-Steps of ``RoutedIntake.store``:
+Steps of ``RoutedPosts.store``:
 
 1. Work out each CDR's key. If the vault has a signed record with that key, answer as for a repeat, unless this is an
    answered call and the key belongs to a failed attempt.
@@ -49,7 +49,7 @@ WAIT_MS: Final = 12_000
 POLL_S: Final = 0.1
 
 
-class RoutedIntake:
+class RoutedPosts:
     """Stores the CDRs of a request in the router's spool, and returns the records that they get on one chain."""
 
     def __init__(self, chain: str, reader: VaultReader, router: Callable[[], Router], partner: str) -> None:

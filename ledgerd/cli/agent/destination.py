@@ -26,7 +26,7 @@ TOKEN_NAME: Final = "platform"  # noqa: S105 - a name
 _NODE_OPTIONS: Final = {each.name for each in fields(NodeConfig)} - {each.name for each in fields(AgentConfig)}
 
 
-class Intake(NamedTuple):
+class PostTarget(NamedTuple):
     """How a platform on this machine reaches the service or node."""
 
     url: str
@@ -94,15 +94,15 @@ class Destination:
         stored = (each for each in (read_tokens(file) if file.exists() else ()) if each.sha256 == digest)
         return any("cdr" in with_included_roles(each.roles) and not 0 < each.ends_ms <= now_ms() for each in stored)
 
-    def open_intake(self) -> Intake:
+    def open_intake(self) -> PostTarget:
         """Return the address and the token for a platform, which is created unless it exists. Raises ConfigError."""
         file = self.config.parent / f"{TOKEN_NAME}.token"
         if not (file.exists() and self.accepts(read_token(file))):
             self._create_token(file)
         if self.carrier is not None:
-            return Intake(self.carrier.agent_url, read_token(file), self.carrier.api_tls_files[0])
+            return PostTarget(self.carrier.agent_url, read_token(file), self.carrier.api_tls_files[0])
         assert self.node is not None
-        return Intake(self.node.api_url, read_token(file), self.node.located_config.api_tls_certificate)
+        return PostTarget(self.node.api_url, read_token(file), self.node.located_config.api_tls_certificate)
 
     @property
     def _tokens_file(self) -> Path:

@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -22,7 +23,7 @@ from ledgerd.base.runtime.keyfile import read_token
 from ledgerd.cli.common.ca_file import set_trusted_ca
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
-from ledgerd.cli.common.extensions import read_export
+from ledgerd.cli.common.extensions import find_calls, read_export
 from ledgerd.cli.common.former_keys import rewrite_keys, translate_keys
 from ledgerd.cli.common.option_spelling import options_as_given
 from ledgerd.cli.common.options import warn_unused_options
@@ -56,9 +57,8 @@ def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
     set_up_logs(options.log_level, options.log_format)
     origins = option_origins(AgentConfig, flags, os.environ, config, translate_keys)
     with options_as_given(lambda: origins):
-        raise typer.Exit(
-            run_agent(options, lambda: load_agent_config(flags, os.environ, config, translate_keys), read_export)
-        )
+        reread = partial(load_agent_config, flags, os.environ, config, translate_keys)
+        raise typer.Exit(run_agent(options, reread, read_export, find_calls))
 
 
 def feed(

@@ -1,4 +1,4 @@
-"""Gives a standalone node or agent its parts of billing and the file checks, which are imported on first use."""
+"""Gives a standalone node or agent its parts of the packages above it, which are imported on first use."""
 
 from __future__ import annotations
 
@@ -52,3 +52,10 @@ def read_export(profile: Path, source: str, read: Read) -> Iterator[DocumentChun
     from ledgerd.file_checks.exports import worker
 
     return worker.read_export(profile, source, read)
+
+
+def find_calls(vault: Vault, region: str, body: bytes) -> bytes:
+    """Search a separate agent's vault as a node does. This loads the whole API of a node."""
+    from ledgerd.node.api.records import agent_vault_search
+
+    return agent_vault_search.find_calls(vault, region, body)

@@ -18,7 +18,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.spool_files import spool_id
 from ledgerd.intake.agent.agent_service import PURGE_POLL_S, PURGE_S, AgentService, VaultLocation
 from ledgerd.intake.agent.building.report_waits import ReportWaits
-from ledgerd.intake.agent.inputs.intake import Intake
+from ledgerd.intake.agent.inputs.intake import Spooler
 from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.agent.spool.writer import SpoolWriter
 from ledgerd.intake.agent.spool_processor import align_spool_with_outbox
@@ -59,7 +59,7 @@ class SpoolService(AgentService):
                 self._reports_end = self._spool.end.sequence
             on_stored(kind, documents)
 
-        self.intake = Intake(
+        self.intake = Spooler(
             self._writer,
             add_dead_letters=self._letter_handler.add_rejected,
             has_room=lambda: self.has_room,

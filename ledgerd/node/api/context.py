@@ -22,7 +22,7 @@ from ledgerd.node.api.agent_link import AgentLink
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.api.phone_proxy import PhoneProxy
-from ledgerd.node.api.record_intake import RecordIntake, RecordStore
+from ledgerd.node.api.record_intake import RecordStore, RecordSubmitter
 from ledgerd.node.api.settlement_api import AskSettlement, SettlementApi
 from ledgerd.node.api.vault_reader import VaultReader
 
@@ -99,7 +99,7 @@ class Context:
     tokens: Tokens
     agent_link: AgentLink
     vault_reader: VaultReader | None
-    ingest: RecordIntake | None
+    ingest: RecordSubmitter | None
     metrics: Metrics
 
     @property

@@ -33,7 +33,7 @@ API_PREFIX: Final = "/v1/"
 """Health checks, metrics and the files of pages are outside it, and never wait for a write."""
 
 type SubmissionTask = asyncio.Task[set[bytes]]
-"""Returns the IDs of the transactions that the node did not have. Raises as ``RecordIntake.store`` does."""
+"""Returns the IDs of the transactions that the node did not have. Raises as ``RecordSubmitter.store`` does."""
 
 
 class OwnTransactions:

@@ -12,8 +12,7 @@ from typing import Final
 from consensus.engine import Engine
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.genesis import Role
-from ledger.state.governance import keys_in_office
+from ledger.state.governance import keys_in_office, node_key_in
 from ledger.state.state import State
 from ledger.state_entries import KeyEntry
 from ledgerd.audit.transparency_log.signed_notes import LogKey
@@ -180,12 +179,6 @@ class NodeKeys:
         members = {keys[key_id].member_id for key_id in key_ids if key_id in keys}
         sets = self._engine.head.next_voting
         return {p.key_id for voting_set in sets for p in voting_set.producers if p.member_id in members}
-
-
-def node_key_in(state: State, key_id: bytes) -> KeyEntry | None:
-    """Return a key by its id if a peer may use it: an active node key, or one still in the voting set; else None."""
-    entry = state.key_with_role(key_id, Role.NODE)
-    return state.keys[key_id] if entry is None and key_id in keys_in_office(state) else entry
 
 
 def read_transparency_log_key(path: Path) -> LogKey:

@@ -13,6 +13,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
 
@@ -28,7 +29,6 @@ from ledgerd.base.runtime.threads import run_in_thread
 if TYPE_CHECKING:
     # An agent has a vault, and no store.
     from ledger.storage.leveldb import LevelStore
-    from ledgerd.node.core.monitoring.node_status import ScrubStatus
 
 SCRUB_ROW: Final = KeySpace.META.value + b"scrub"
 PERIOD_MS: Final = 30 * DAY_MS
@@ -93,6 +93,21 @@ def describe_damage(error: LedgerError) -> str:
     return error.sentence()
 
 
+@dataclass(frozen=True, slots=True)
+class ScrubStatus:
+    """Progress of the scrubber.
+
+    Attributes:
+        finished_ms: end of the last complete round, or None.
+        done_percent: progress of the current round.
+        found: a sentence for each damaged place.
+    """
+
+    finished_ms: int | None
+    done_percent: int
+    found: list[str]
+
+
 class Scrubber:
     """Verifies all stored data of a node or an agent, round after round."""
 
@@ -135,9 +150,6 @@ class Scrubber:
 
     def status(self) -> ScrubStatus:
         """Return the end of the last round, the progress of the current one, and the damage found."""
-        # Imported late: an agent does not need it, and it imports all of consensus.
-        from ledgerd.node.core.monitoring.node_status import ScrubStatus
-
         # The store itself knows which of its damage was repaired.
         of_store = [] if self._store is None else [*self._store.damaged_files.values(), self._store.damage]
         of_others = [error for place, error in self._found.items() if place.part != "store"]

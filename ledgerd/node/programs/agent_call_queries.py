@@ -36,12 +36,8 @@ ASSIGNING_ROLE: Final = "settle"
 """Required in addition to ``READING_ROLE``, because an assignment shares calls with a partner."""
 _NO_PARTNERS: Final = PartnerReferences((), ())
 
-
-def _search(vault: Vault, profile: CarrierProfile, body: bytes) -> bytes:
-    # Imported late: it loads the whole API of a node.
-    from ledgerd.node.api.records.agent_vault_search import find_calls
-
-    return find_calls(vault, profile.region, body)
+FindCalls = Callable[[Vault, str, bytes], bytes]
+"""Returns the JSON response to a search, given the carrier's region and the request's body. It blocks."""
 
 
 def _find_destinations(vault: Vault, profile: CarrierProfile, body: bytes) -> bytes:
@@ -49,7 +45,6 @@ def _find_destinations(vault: Vault, profile: CarrierProfile, body: bytes) -> by
 
 
 QUERIES: Final[dict[bytes, Callable[[Vault, CarrierProfile, bytes], bytes]]] = {
-    FIND_PATH: _search,
     CALLED_PATH: _find_destinations,
     PARTIES_PATH: lambda vault, _profile, body: msgspec.json.encode(find_parties(vault, body)),
     ALL_PARTIES_PATH: lambda vault, _profile, body: msgspec.json.encode(find_all_parties(vault, body)),
@@ -61,7 +56,12 @@ class AgentHttpApiWithQueries(AgentHttpApi):
     """The HTTP endpoints of an agent, and those that search calls or return their destinations and numbers."""
 
     def __init__(
-        self, agent: Agent, tokens: Sequence[Token], watches: Sequence[Watch], trunks: TrunkAssignments | None = None
+        self,
+        agent: Agent,
+        tokens: Sequence[Token],
+        watches: Sequence[Watch],
+        trunks: TrunkAssignments | None,
+        find_calls: FindCalls,
     ) -> None:
         """trunks: None if users cannot assign this agent's trunks."""
         super().__init__(agent, tokens, watches)
@@ -70,6 +70,7 @@ class AgentHttpApiWithQueries(AgentHttpApi):
         self._routes: dict[bytes, Callable[[bytes], Coroutine[None, None, bytes]]] = {
             path: partial(_run_query, agent, query) for path, query in QUERIES.items()
         }
+        self._routes[FIND_PATH] = lambda body: asyncio.to_thread(find_calls, agent.vault, agent.profile.region, body)
         if trunks is not None:
             self._routes[TRUNKS_PATH] = lambda _: _list_trunks(trunks)
             self._routes[ASSIGN_PATH] = partial(_assign_trunks, trunks)

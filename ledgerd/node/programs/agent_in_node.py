@@ -27,6 +27,7 @@ from ledgerd.intake.agent.spool.spool import Spool
 from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.context import CONTEXT
+from ledgerd.node.api.records.agent_vault_search import find_calls
 from ledgerd.node.programs.agent_sources import ReadExport, cdr_source_settings
 from ledgerd.node.programs.ledger_agent import (
     MIB,
@@ -124,6 +125,7 @@ class AgentInNode:
                 ReloadableFile(config.tokens, read_tokens) if config.tokens else None,
                 vault=self._vault,
                 read_export=self._read_export,
+                find_calls=find_calls,
                 can_assign_trunks=config.links is not None,
             )
             agent, http_api = await stack.enter_async_context(intake)

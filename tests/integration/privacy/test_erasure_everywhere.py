@@ -16,10 +16,10 @@ import pytest
 from harness.warm_start import run_program
 
 from ledgerd.intake.config.options import load_agent_config
-from ledgerd.node.programs.ledger_agent import running_agent
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.database_kit import PostgreSQL, missing_programs
 from tests.integration.development_node import development_node
+from tests.integration.intake.agent.agent_kit import running_agent
 from tests.integration.privacy.kit import forms, post, read_files
 from tests.ledgerd.intake.kafka.stand_in import TOPIC, Cluster
 from tests.waiting import until

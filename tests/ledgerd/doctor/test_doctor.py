@@ -64,9 +64,10 @@ from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, bytes_text, du
 from ledgerd.doctor.link_findings import check_endpoint
 from ledgerd.intake.agent.inputs.source_gaps import SourceGap
 from ledgerd.intake.agent.inputs.source_states import SourceState
-from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, ScrubStatus, SyncState
+from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from ledgerd.node.core.monitoring.slow_votes import SlowVotes
+from ledgerd.node.core.scrubber import ScrubStatus
 from p2p.links import LinkReport
 from tests.manual import read_page, read_section
 

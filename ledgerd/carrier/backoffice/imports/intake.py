@@ -20,7 +20,7 @@ from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.router import Router, RouterSettings
 from ledgerd.carrier.mediation.workers.hub import WorkerHub
 from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls
-from ledgerd.carrier.service.platform import RunningIntake, latest_final_time_ms, vault_of
+from ledgerd.carrier.service.platform import RunningRouter, latest_final_time_ms, vault_of
 from ledgerd.file_checks.exports.worker import read_export
 from ledgerd.intake.agent.http_api import AgentHttpApi
 from ledgerd.intake.agent.inputs.watches import Watches
@@ -43,7 +43,7 @@ async def running_intake(
     accounts: ChainHost,
     tls: ssl.SSLContext | None,
     convert_tables: Callable[[sqlite3.Connection], None],
-) -> AsyncIterator[RunningIntake]:
+) -> AsyncIterator[RunningRouter]:
     """Accept and route CDRs while the context is open. Raises ConfigError or StoreError."""
     adapters = Adapters(config.sources)
     where = f"{carrier.settings_file}: agent_listen"
@@ -77,4 +77,4 @@ async def running_intake(
         listen = await start_server(server, address, where, tls)
         router.start()
         watches.start()
-        yield RunningIntake(router, api, listen, workers, watches.watches)
+        yield RunningRouter(router, api, listen, workers, watches.watches)

@@ -117,7 +117,7 @@ class WatchCounters:
 
 
 class StoreDocuments(Protocol):
-    """The signature of ``Intake.keep``, which stores documents."""
+    """The signature of ``Spooler.keep``, which stores documents."""
 
     async def __call__(
         self, adapter: Adapter, found: Sequence[FoundDocument], /, *, are_good: bool = False
@@ -195,7 +195,7 @@ class DocumentSample:
     async def keep(
         self, _adapter: Adapter, found: Sequence[FoundDocument], /, **_options: bool
     ) -> list[LedgerError | None]:
-        """Collect documents instead of storing them; takes the place of ``Intake.keep``."""
+        """Collect documents instead of storing them; takes the place of ``Spooler.keep``."""
         self.found += found
         return [None] * len(found)
 

@@ -211,7 +211,7 @@ async def _parse_next(entries: Iterator[BatchDocument], parse: ParseRecords) -> 
 async def _store(ingest: RecordStore, incoming: Sequence[IncomingRecord], *, is_first: bool) -> list[Outcome]:
     """Store records. If earlier ones of the same request are on disk, wait while the node is overloaded.
 
-    Raises the same errors as ``RecordIntake.store``.
+    Raises the same errors as ``RecordSubmitter.store``.
     """
     until_s = time.monotonic() + (0 if is_first else OVERLOAD_WAIT_S)
     while True:

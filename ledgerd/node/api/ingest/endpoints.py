@@ -33,8 +33,8 @@ from ledgerd.node.api.ingest.batch import (
 )
 from ledgerd.node.api.ingest.record_parsing import parse_json_record
 from ledgerd.node.api.ingest.spooled_posts import prefers_async, spool_body, spool_post
-from ledgerd.node.api.ingest.waiting_cdrs import QuestioningIntake
-from ledgerd.node.api.record_intake import IncomingRecord, RecordIntake
+from ledgerd.node.api.ingest.waiting_cdrs import QuestionFilter
+from ledgerd.node.api.record_intake import IncomingRecord, RecordSubmitter
 from ledgerd.node.api.vault_reader import VaultReader
 from ledgerd.node.core.other_minutes import OTHER_SETUP, OtherMinutes, own_records
 from ledgerd.node.core.submissions import SubmissionResult
@@ -76,7 +76,7 @@ async def post_records(request: web.Request) -> web.Response:
         return await store_documents(ingest, entries, parse, is_array=is_array)
 
 
-async def json_record_intake(context: Context) -> tuple[RecordIntake, ParseRecords]:
+async def json_record_intake(context: Context) -> tuple[RecordSubmitter, ParseRecords]:
     """Return what stores records that are submitted as JSON, and what parses them. Raises LedgerError."""
     ingest, reader = await require_intake(context)
     if context.is_catching_up_after_restore:
@@ -114,7 +114,7 @@ async def post_kamailio(request: web.Request) -> web.Response:
     with count_body_memory(request, body):
         entries, is_array = split_kamailio_cdrs(body)
         store = ingest if intake_for is None else intake_for(request.get(VIEWED_PARTNER, ""))
-        intake = QuestioningIntake(agent, partial(build_cdrs, context, is_routed=intake_for is not None), store)
+        intake = QuestionFilter(agent, partial(build_cdrs, context, is_routed=intake_for is not None), store)
         return await store_documents(intake, entries, intake.parse, is_array=is_array)
 
 
@@ -199,7 +199,7 @@ def split_transactions(body: bytes) -> tuple[list[bytes], bool]:
     return raws, True
 
 
-async def require_intake(context: Context) -> tuple[RecordIntake, VaultReader]:
+async def require_intake(context: Context) -> tuple[RecordSubmitter, VaultReader]:
     """Return the objects that store records, once the agent runs. Raises NotConfigured without a vault or member."""
     if context.ingest is None or context.vault_reader is None or context.node.member_id is None:
         raise NotConfigured(

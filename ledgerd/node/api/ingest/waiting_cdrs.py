@@ -24,7 +24,7 @@ from ledgerd.node.api.record_intake import IncomingRecord, Outcome, RecordStore,
 AWAITS_REPORTS: Final = "the call waits for its quality reports"
 
 
-class QuestioningIntake:
+class QuestionFilter:
     """Parses and stores the Kamailio CDRs of one request, with the standing answers of an agent or a router."""
 
     def __init__(

@@ -6,10 +6,11 @@ Source: docs/develop/architecture.md, "Calls in a process of their own".
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from ledger.crypto import PrivateKey
 from ledger.errors import LedgerError
+from ledger.state.governance import node_key_in
 from ledger.state.state import EMPTY_STATE, changes_from_rows
 from ledger.state_entries import KeyEntry
 from ledgerd.base.runtime.clock import steady_ms
@@ -18,11 +19,10 @@ from ledgerd.node.calls.alarms import Alarm, AlarmHistory
 from ledgerd.node.calls.service.call_results import CallFigures
 from ledgerd.node.calls.service.direct_connections import DirectConnections
 from ledgerd.node.calls.service.rpc import RpcObjects
-from ledgerd.node.core.driver import Driver
-from ledgerd.node.core.node_keys import node_key_in
 from p2p.call_messages import Sealed
 from p2p.messages import Message, decode_message, encode_message
 from p2p.peer_scores import PeerId
+from p2p.transport import Transport
 
 PAUSE_MS: Final = 1_000
 """If the node has not updated the call service for so long, it counts as paused, and passes on no messages of peers."""
@@ -31,6 +31,15 @@ RECOVERY_MS: Final = 500
 STALE_MS: Final = 60_000
 """If the node sends no update for so long, the call service may not know the present state of the chain."""
 UNKNOWN_LAG_BLOCKS: Final = 1_000_000
+
+
+class PeerLinks(Protocol):
+    """What the call service uses of a node's connections to its peers."""
+
+    transport: Transport | None
+
+    def reject(self, peer_id: PeerId, error: LedgerError) -> None:
+        """Penalise a peer for an invalid message."""
 
 
 class NodeActions:
@@ -44,18 +53,18 @@ class NodeActions:
         on_notice: called for each new notice, with the member that has published it.
     """
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, peers: PeerLinks) -> None:
         self.alarms = AlarmHistory()
         self.figures = CallFigures()
         self.silent_updates = 0
         self.on_notice: Callable[[str, bytes], None] = lambda _member_id, _raw: None
-        self._driver = driver
+        self._peers = peers
         self._paused: set[PeerId] = set()
 
     def send(self, peer_id: PeerId, frame: bytes, is_first: bool) -> None:
         """Send an encoded message (frame) to a peer; if ``is_first``, ahead of all others."""
-        if self._driver.transport is not None:
-            send = self._driver.transport.send_urgent if is_first else self._driver.transport.send
+        if self._peers.transport is not None:
+            send = self._peers.transport.send_urgent if is_first else self._peers.transport.send
             send(peer_id, decode_message(frame))
 
     def pause(self, peer_id: PeerId) -> None:
@@ -70,7 +79,7 @@ class NodeActions:
 
     def reject(self, peer_id: PeerId, error: LedgerError) -> None:
         """Penalise a peer for an invalid message."""
-        self._driver.reject(peer_id, error)
+        self._peers.reject(peer_id, error)
 
     def raise_alarm(self, alarm: Alarm) -> None:
         """Add an alarm to the list that the API shows."""

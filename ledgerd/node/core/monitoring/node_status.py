@@ -13,6 +13,7 @@ from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.schemas.types import JsonObject, choices
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from ledgerd.node.core.monitoring.slow_votes import SlowVotes
+from ledgerd.node.core.scrubber import ScrubStatus
 from p2p.links import LinkReport
 from p2p.peer_scores import Ban
 
@@ -100,21 +101,6 @@ class KafkaExportStatus:
     height: int
     records: int
     problem: str
-
-
-@dataclass(frozen=True, slots=True)
-class ScrubStatus:
-    """Progress of the scrubber.
-
-    Attributes:
-        finished_ms: end of the last complete round, or None.
-        done_percent: progress of the current round.
-        found: a sentence for each damaged place.
-    """
-
-    finished_ms: int | None
-    done_percent: int
-    found: list[str]
 
 
 @dataclass(frozen=True, slots=True)

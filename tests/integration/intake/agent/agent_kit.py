@@ -7,6 +7,7 @@ import json
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from hashlib import sha256
 from io import BytesIO
 from pathlib import Path
@@ -18,8 +19,9 @@ from harness.warm_start import start_speaking
 
 from ledger.genesis import genesis_to_json
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.cli.common.extensions import find_calls
 from ledgerd.intake.config.options import Address, AgentConfig
-from ledgerd.node.programs.ledger_agent import running_agent
+from ledgerd.node.programs import ledger_agent
 from ledgerd.setup.free_ports import free_ports
 from tests.ledgerd.intake.agent.agent_kit import GENESIS, KEY, NODES, SECRET, World
 from tests.waiting import WAIT_S, end_serving
@@ -28,6 +30,7 @@ ROOT = Path(__file__).parents[4]
 TOKEN = "lt_proxy"
 NODE_TOKEN = "lt_node"
 Json = dict[str, Any]
+running_agent = partial(ledger_agent.running_agent, find_calls=find_calls)
 
 
 def cdr(number: int, **fields: str) -> Json:

@@ -32,7 +32,6 @@ from ledgerd.intake.agent.spool_processor import IntakePriority, SpoolProcessor
 from ledgerd.intake.cdr.builder import CarrierProfile
 from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX
 from ledgerd.intake.config.options import Address, NodeConfig
-from ledgerd.node.programs.ledger_agent import running_agent
 from ledgerd.node.programs.ledgerd import running_node
 from ledgerd.setup.development import make_development_chain
 from tests.integration.intake.agent.agent_kit import (
@@ -44,6 +43,7 @@ from tests.integration.intake.agent.agent_kit import (
     cdr,
     configure,
     dead_letters,
+    running_agent,
     serving,
 )
 from tests.ledgerd.intake.agent.agent_kit import GENESIS, KEY, MEMBER, NODES, SECRET, World, record_key

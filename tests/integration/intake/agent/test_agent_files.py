@@ -12,8 +12,16 @@ import aiohttp
 import pytest
 from harness.warm_start import run_program
 
-from ledgerd.node.programs.ledger_agent import running_agent
-from tests.integration.intake.agent.agent_kit import ROOT, TOKEN, AgentProcess, FakeNode, cdr, configure, serving
+from tests.integration.intake.agent.agent_kit import (
+    ROOT,
+    TOKEN,
+    AgentProcess,
+    FakeNode,
+    cdr,
+    configure,
+    running_agent,
+    serving,
+)
 from tests.ledgerd.intake.agent.agent_kit import World, record_key
 from tests.waiting import until
 

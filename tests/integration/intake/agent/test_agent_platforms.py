@@ -22,8 +22,7 @@ import pytest
 from ledger.cdr import CallRecord
 from ledger.codec import decode, decode_each
 from ledger.transaction import Transaction
-from ledgerd.node.programs.ledger_agent import running_agent
-from tests.integration.intake.agent.agent_kit import TOKEN, FakeNode, configure, serving
+from tests.integration.intake.agent.agent_kit import TOKEN, FakeNode, configure, running_agent, serving
 from tests.ledgerd.intake.agent.agent_kit import World
 from tests.ledgerd.intake.agent.building.kit import ANSWER, CALL_ID, CDR, LINES, PHONE
 from tests.ledgerd.intake.cdr.platforms.asterisk.kit import CUSTOM_COLUMNS

@@ -21,10 +21,9 @@ from ledgerd.cli import ledgerctl
 from ledgerd.cli.common.extensions import read_export
 from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.intake.config.options import load_agent_config, read_toml
-from ledgerd.node.programs.ledger_agent import running_agent
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.database_kit import PASSWORD, USER, MariaDB, missing_programs
-from tests.integration.intake.agent.agent_kit import FakeNode, configure, serving
+from tests.integration.intake.agent.agent_kit import FakeNode, configure, running_agent, serving
 from tests.integration.intake.agent.radius_kit import NOW_S, SECRET, radclient, stop
 from tests.integration.platform_tables import TABLES
 from tests.ledgerd.intake.agent.agent_kit import World

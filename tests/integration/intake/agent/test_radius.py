@@ -23,8 +23,7 @@ from ledger.errors import StoreFull
 from ledgerd.intake.agent.agent import Agent
 from ledgerd.intake.agent.inputs.radius_packets import read_dictionary
 from ledgerd.intake.config.options import Address
-from ledgerd.node.programs.ledger_agent import running_agent
-from tests.integration.intake.agent.agent_kit import FakeNode, configure, serving
+from tests.integration.intake.agent.agent_kit import FakeNode, configure, running_agent, serving
 from tests.integration.intake.agent.radius_kit import SECRET, radclient, stop
 from tests.ledgerd.intake.agent.agent_kit import World
 from tests.waiting import until

@@ -41,7 +41,7 @@ from ledgerd.intake.vault.vault import Vault, VaultEntry
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
 from ledgerd.node.api.ingest.endpoints import RECORDS_BODY_BYTES_MAX
-from ledgerd.node.api.record_intake import RecordIntake
+from ledgerd.node.api.record_intake import RecordSubmitter
 from ledgerd.node.core.monitoring.node_status import SyncState
 from ledgerd.node.core.submissions import Overloaded
 from tests.integration.api_node import KEY, MEMBER, NOW_MS, SECRET, STRANGER, ApiNode, sign
@@ -186,7 +186,7 @@ async def test_batch_over_a_thousand_records_lists_only_the_refused_ones(api, mo
 async def test_rest_of_a_large_batch_is_retried_while_the_node_is_overloaded(api, monkeypatch):
     """Its begin is on disk: refused half-way it would all come again."""
     monkeypatch.setattr("ledgerd.node.api.ingest.batch.OVERLOAD_RETRY_S", 0.01)
-    real_store, calls = RecordIntake.store, []
+    real_store, calls = RecordSubmitter.store, []
 
     async def store(ingest, incoming):
         calls.append(len(incoming))
@@ -194,7 +194,7 @@ async def test_rest_of_a_large_batch_is_retried_while_the_node_is_overloaded(api
             raise Overloaded("the node cannot accept more records at the moment")
         return await real_store(ingest, incoming)
 
-    monkeypatch.setattr(RecordIntake, "store", store)
+    monkeypatch.setattr(RecordSubmitter, "store", store)
     status, answer = await api.post("/v1/records", [document(number) for number in range(1500)])
     assert (status, answer["kept"], calls) == (201, 1500, [1000, 500, 500, 500])
 

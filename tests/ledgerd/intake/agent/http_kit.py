@@ -13,7 +13,7 @@ from typing import Any, cast
 from ledger.errors import LedgerError, StoreError
 from ledgerd.base.http.messages import Head, Reply
 from ledgerd.intake.agent.http_api import AgentHttpApi
-from ledgerd.intake.agent.inputs.intake import Intake
+from ledgerd.intake.agent.inputs.intake import Spooler
 from ledgerd.intake.cdr.platforms.registry import Adapters
 
 CDR = b'{"call_id":"c","from_tag":"f","start_time":"10","end_time":"11","from":"sip:a@x.test","to":"sip:b@x.test"}'
@@ -59,7 +59,7 @@ class Desk:
         self.writer = Writer()
         self.dead: list[tuple[int, bytes]] = []
         self.has_room = True
-        intake = Intake(
+        intake = Spooler(
             cast("Any", self.writer),
             add_dead_letters=self._add_dead_letters,
             has_room=lambda: self.has_room,

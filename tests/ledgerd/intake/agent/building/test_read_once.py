@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from ledgerd.intake.agent.building.build_results import BuiltRecord, RejectedDocument
 from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
 from ledgerd.intake.agent.building.record_builder import ChainRules, RecordBuilder
-from ledgerd.intake.agent.inputs.intake import TURN_RECORDS, Intake, IntakeResult
+from ledgerd.intake.agent.inputs.intake import TURN_RECORDS, IntakeResult, Spooler
 from ledgerd.intake.agent.spool import spool
 from ledgerd.intake.agent.spool.frames import Frame
 from ledgerd.intake.agent.spool.spool import ParsedDocumentCache, Spool
@@ -56,7 +56,7 @@ async def taken_in(directory: Path, platform: str, body: bytes) -> Spool:
     async def add_dead_letters(_: int, dead: Sequence[tuple[bytes, str]]) -> None:
         pytest.fail(f"refused: {dead[0][1]}")
 
-    intake = Intake(writer, add_dead_letters=add_dead_letters, has_room=lambda: True, where=directory)
+    intake = Spooler(writer, add_dead_letters=add_dead_letters, has_room=lambda: True, where=directory)
     results: list[IntakeResult | Exception] = []
     intake.post(ADAPTERS.by_name[platform], body, results.append)
     await intake.close()

@@ -41,7 +41,7 @@ def cdr(name: object) -> bytes:
 
 
 class Disk:
-    """Takes in documents, as ``Intake.keep`` does."""
+    """Takes in documents, as ``Spooler.keep`` does."""
 
     def __init__(self) -> None:
         self.positions = Path(tempfile.mkdtemp()) / "watch"
