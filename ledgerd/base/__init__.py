@@ -1,1 +1,1 @@
-"""What all programs share, and what knows neither calls nor prices: the runtime, HTTP, API schemas and tables."""
+"""The runtime, HTTP, API schemas, tables and Kafka. It knows neither calls nor prices."""

@@ -1,5 +1,5 @@
 """``ledgerd serve``: billing for a wholesale carrier, on top of the ledger.
 
-Its ten packages stand in one order, from ``app`` down to ``installation``, and import only downwards. Routes and jobs
-are in ``service`` or above it. See docs/develop/architecture.md, "The carrier".
+Its packages stand in one order, from ``upgrades`` and ``app`` down to ``installation``, and import only downwards.
+Routes and jobs are in ``service`` or above it. See docs/develop/architecture.md, "The carrier".
 """

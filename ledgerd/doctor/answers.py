@@ -17,8 +17,11 @@ import msgspec
 
 from ledger.block import SealedHeader, bitmap_indexes
 from ledger.errors import EncodingError
+from ledgerd.agent.dead_letters.waiting_cdrs import OpenQuestion
+from ledgerd.agent.sources.source_states import SourceState
 from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.runtime.failed_jobs import FailedJob
+from ledgerd.base.runtime.scrubber import ScrubStatus
 from ledgerd.base.runtime.spool_gap import SpoolGap
 from ledgerd.base.schemas.governance import (
     AllowanceUse,
@@ -32,12 +35,9 @@ from ledgerd.base.schemas.governance import (
 from ledgerd.base.schemas.levels import Breach, LevelWarning
 from ledgerd.base.schemas.pairs import PairSummaryAnswer, TrunkSuggestion
 from ledgerd.base.schemas.records import CountedTwice
-from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
-from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from ledgerd.node.core.monitoring.slow_votes import SlowVotes
-from ledgerd.node.core.scrubber import ScrubStatus
 from p2p.links import LinkReport
 
 DIGITS_MAX: Final = 20

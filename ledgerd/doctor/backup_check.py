@@ -17,6 +17,13 @@ from pathlib import Path
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull
 from ledger.storage.durable_files import is_directory, is_present
 from ledger.storage.store import VerifiedPortion
+from ledgerd.backup.backup import restore_single_backup
+from ledgerd.backup.backup_file import BackupReader
+from ledgerd.backup.books_gap import read_books_gap
+from ledgerd.backup.files_to_copy import DAMAGED_STORE
+from ledgerd.backup.installation import SETTLEMENT_DATABASE, kind_of
+from ledgerd.backup.progress import ByteCounter, ShowProgress
+from ledgerd.backup.whole_backup import restore_whole_backup
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.keyfile import read_secret, read_token
@@ -37,18 +44,11 @@ from ledgerd.doctor.backup_contents import (
 )
 from ledgerd.doctor.file_findings import examine_restored_files
 from ledgerd.doctor.node_files import StandaloneFiles, check_config
-from ledgerd.intake.config.options import read_toml
-from ledgerd.intake.vault.key_files import check_key_file_lines
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.intake.vault.vault_check import check_vault
-from ledgerd.node.backup.backup import restore_single_backup
-from ledgerd.node.backup.backup_file import BackupReader
-from ledgerd.node.backup.books_gap import read_books_gap
-from ledgerd.node.backup.files_to_copy import DAMAGED_STORE
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, kind_of
-from ledgerd.node.backup.progress import ByteCounter, ShowProgress
-from ledgerd.node.backup.whole_backup import restore_whole_backup
+from ledgerd.records.vault.key_files import check_key_file_lines
+from ledgerd.records.vault.vault import Vault
+from ledgerd.records.vault.vault_check import check_vault
 from ledgerd.setup.carrier_location import SETTINGS_FILE, is_initialised
+from ledgerd.setup.config.options import read_toml
 
 
 def find_damage(backup: Path, source: Path, *, scratch: Path, coverage: Coverage, show: ShowProgress) -> list[str]:

@@ -26,8 +26,12 @@ from ledger.state.state import State
 from ledger.state.transition import block_time_ms
 from ledger.storage.durable_files import is_directory, is_present
 from ledger.storage.leveldb import LevelStore
+from ledgerd.agent.delivery.outbox import Outbox
+from ledgerd.agent.delivery.routed_batches import read_last_batch
 from ledgerd.audit.archive.archive_file import ARCHIVE_SUFFIX, HEIGHTS_PER_FILE
 from ledgerd.audit.unchecked import Unchecked
+from ledgerd.backup.books_gap import read_books_gap
+from ledgerd.backup.installation import BOOKS_LOG_FILE, SETTLEMENT_DATABASE, has_no_peer
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.spool_files import ROUTER_COPIES, read_cursor, spool_id
 from ledgerd.base.runtime.spool_gap import read_gap
@@ -41,11 +45,7 @@ from ledgerd.carrier.installation.checkpoints import BooksBehind, next_books_ran
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.mediation.routed_calls.manifests import ManifestLog
 from ledgerd.carrier.mediation.router.recovery.table_copies import read_last_manifest, read_noted_manifest
-from ledgerd.intake.agent.delivery.outbox import Outbox
-from ledgerd.intake.agent.delivery.routed_batches import read_last_batch
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.backup.books_gap import read_books_gap
-from ledgerd.node.backup.installation import BOOKS_LOG_FILE, SETTLEMENT_DATABASE, has_no_peer
+from ledgerd.records.vault.vault import Vault
 
 Checks = dict[Path, Callable[[], object]]
 """By the path that each is about. Each raises LedgerError if it fails."""

@@ -8,9 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from ledgerd.agent.sources.source_states import BEHIND_MS
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.spool_gap import SpoolGap
+from ledgerd.cdr.platforms.questions import QUESTIONS
+from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE
 from ledgerd.doctor.answers import AgentAnswers, Answers, HealthAnswer, SettlementAnswers
 from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.connection_causes import with_known_causes
@@ -29,9 +32,6 @@ from ledgerd.doctor.time_left import (
     expiry_text,
 )
 from ledgerd.doctor.vote_findings import findings_of_votes
-from ledgerd.intake.agent.inputs.source_states import BEHIND_MS
-from ledgerd.intake.cdr.platforms.questions import QUESTIONS
-from ledgerd.intake.cdr.redundant_figures import ADVICE, DISAGREE
 from ledgerd.node.core.monitoring.node_status import CALL_LATE_MS, CALL_STUCK_MS
 
 UNMATCHED_RARE: Final = 100

@@ -13,6 +13,9 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
+from ledgerd.agent.program.agent_sources import cdr_source_settings
+from ledgerd.agent.sources.source_states import list_former_sources
+from ledgerd.backup.books_gap import read_books_gap
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.file_owner import chown_advice, find_unusable_files
@@ -29,14 +32,11 @@ from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.own_chains import account_names, keeps_own_accounts
 from ledgerd.carrier.mediation.trunks.trunks_file import read_declared_trunks, read_trunks
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
+from ledgerd.carrier.upgrades.from_1_3.json_books import read_any_books
 from ledgerd.doctor.findings import DoctorFinding, bad, warn
-from ledgerd.intake.agent.inputs.source_states import list_former_sources
-from ledgerd.intake.config.options import load_agent_config
-from ledgerd.intake.vault.key_files import check_key_file_lengths
-from ledgerd.node.backup.books_gap import read_books_gap
-from ledgerd.node.programs.agent_sources import cdr_source_settings
-from ledgerd.upgrades.config_keys import translate_keys
-from ledgerd.upgrades.from_1_3.json_books import read_any_books
+from ledgerd.records.vault.key_files import check_key_file_lengths
+from ledgerd.setup.config.config_keys import translate_keys
+from ledgerd.setup.config.options import load_agent_config
 
 RESTORE: Final = (
     "Restore this file from your latest backup, and repeat any later changes to it. See "

@@ -55,7 +55,7 @@ from ledgerd.doctor.answers import (
     summarize_headers,
 )
 from ledgerd.doctor.findings import duration_text
-from ledgerd.levels.tally import date_of
+from ledgerd.governance.levels.tally import date_of
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.light_source import ApiSource
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ledgerd.doctor.answers import Answers
 from ledgerd.doctor.findings import DoctorFinding, Level, warn
-from ledgerd.intake.config.options import NodeConfig
+from ledgerd.setup.config.options import NodeConfig
 
 
 def findings_of_levels(answers: Answers) -> Iterator[DoctorFinding]:

@@ -20,6 +20,8 @@ from consensus.snapshot_reader import read_final_block
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, Role, chain_id_of, genesis_from_json
 from ledger.state.state import genesis_state
+from ledgerd.backup.installation import kind_of
+from ledgerd.backup.volume_snapshot import find_original
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_small_file, read_token, read_tokens
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
@@ -31,12 +33,10 @@ from ledgerd.doctor.backup_contents import (
     note_last_block,
     open_for_reading,
 )
-from ledgerd.intake.config.options import SPOOL_NAME, AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
-from ledgerd.node.backup.installation import kind_of
-from ledgerd.node.backup.volume_snapshot import find_original
 from ledgerd.node.core.node_keys import read_transparency_log_key
 from ledgerd.node.service.node import CHAIN_ROW
-from ledgerd.upgrades.config_keys import translate_keys
+from ledgerd.setup.config.config_keys import translate_keys
+from ledgerd.setup.config.options import SPOOL_NAME, AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
 
 Check = Callable[[Path], object]
 """Reads a file as its program does. Raises LedgerError."""

@@ -12,12 +12,12 @@ from typing import Final
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.uncompiled_rules import COMPILE_ADVICE, UNCOMPILED
+from ledgerd.call_verification.impairments import IMPAIRMENTS
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import DoctorFinding, bad, duration_text, good, warn
 from ledgerd.doctor.job_findings import findings_of_jobs
 from ledgerd.doctor.link_findings import findings_of_links
 from ledgerd.doctor.time_left import check_disk
-from ledgerd.node.calls.impairments import IMPAIRMENTS
 from ledgerd.node.core.monitoring.clock_skew import SUSPEND_SLOT_DIVISOR, WARN_SLOT_DIVISOR
 from ledgerd.node.core.monitoring.node_status import CALL_LATE_MS, CALL_STUCK_MS
 

@@ -20,6 +20,9 @@ from ledger.errors import LedgerError, StoreDamaged
 from ledger.storage.durable_files import is_directory
 from ledger.storage.leveldb_log_repair import has_zeroed_page
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
+from ledgerd.backup.installation import SETTLEMENT_DATABASE, TRAFFIC_FILES, kind_of
+from ledgerd.backup.progress import ByteCounter, ShowProgress
+from ledgerd.backup.volume_snapshot import VolumeSnapshot
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.doctor.backup_check import examine_copies
@@ -27,10 +30,7 @@ from ledgerd.doctor.backup_contents import (
     Coverage,
     open_for_reading,
 )
-from ledgerd.intake.vault.key_files import check_key_file_lengths
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, TRAFFIC_FILES, kind_of
-from ledgerd.node.backup.progress import ByteCounter, ShowProgress
-from ledgerd.node.backup.volume_snapshot import VolumeSnapshot
+from ledgerd.records.vault.key_files import check_key_file_lengths
 
 LINKED_BYTES_MIN: Final = 1 << 20
 _WRITTEN: Final = re.compile(r"(^|/)(db/|vault/|index-|MANIFEST-)[^/]*$|\.sqlite[^/]*$|\.(ldb|sst|log|jsonl)$")

@@ -30,11 +30,11 @@ def findings_of_workers(workers: Iterable[WorkerStatus]) -> Iterator[DoctorFindi
 def examine_worker(home: Path, timeout_s: float) -> Iterator[DoctorFinding]:
     """Yield whether a worker's machine can use its service and its topics."""
     # These load the whole agent.
+    from ledgerd.agent.building.settings_copies import deserialize_settings
+    from ledgerd.base.kafka.clients import read_partition_states
     from ledgerd.carrier.mediation.workers.connection import ask_service
     from ledgerd.carrier.mediation.workers.enrolment import read_service_link
     from ledgerd.carrier.mediation.workers.messages import Heartbeat, News
-    from ledgerd.intake.agent.building.settings_copies import deserialize_settings
-    from ledgerd.intake.kafka.clients import read_partition_states
 
     try:
         link = read_service_link(home)

@@ -1,4 +1,4 @@
-"""``ledgerd --peers``: a node with its API, call verification and backups, and the programs that start it.
+"""Keeps the chain, and serves it to peers and clients: ``ledgerd --peers``.
 
-Code belongs here if a chain needs it without billing. Commands pass in the rest: see ``programs.extensions``.
+Commands pass in what it needs of billing: see ``programs.extensions``.
 """

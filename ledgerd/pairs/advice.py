@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.schemas.pairs import PairAdvice
-from ledgerd.intake.cdr.partner_references import LINKS_SINCE_VERSION
-from ledgerd.intake.vault.pair_settings import OPEN_END_MS, PairSettings
 from ledgerd.pairs.counts import CallCounts
+from ledgerd.records.partners.partner_references import LINKS_SINCE_VERSION
+from ledgerd.records.vault.pair_settings import OPEN_END_MS, PairSettings
 
 SILENCE_MS: Final = 30 * MINUTE_MS
 SILENT_CALLS_MIN: Final = 3

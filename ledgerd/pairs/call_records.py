@@ -13,8 +13,8 @@ from ledger.pair_links import INCOMING_HALF, OUTGOING_HALF, DirectionKeys, LinkH
 from ledger.partner_references import ReferenceSecret
 from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS
-from ledgerd.intake.cdr.day_keys import key_of_day
 from ledgerd.pairs.agreement_links import open_references
+from ledgerd.records.partners.day_keys import key_of_day
 
 BAD_MOS_MILLI: Final = 3_600
 BAD_LOSS_PPM: Final = 20_000

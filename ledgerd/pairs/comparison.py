@@ -19,11 +19,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
-from ledgerd.intake.vault.pair_settings import Period
 from ledgerd.pairs.call_pairs import SECOND_MS, CallPair, measure_closeness, pair_calls
 from ledgerd.pairs.call_records import UNDER_AGREEMENT, MarkedCall, MemberRecord, PairKeys, find_marked_calls
 from ledgerd.pairs.look_alikes import LookAlikes
 from ledgerd.pairs.loss_sides import LossSide, locate_loss
+from ledgerd.records.vault.pair_settings import Period
 
 MARGIN_MS: Final = 3 * MINUTE_MS
 """How far apart the setups in two records of a call may be: for rounded times, failovers and clocks."""

@@ -14,10 +14,10 @@ from typing import Final, NamedTuple
 from ledger.cdr import Observer
 from ledger.models.quality_rating import PPM
 from ledger.models.tables import CODECS
-from ledgerd.intake.cdr.platforms.codec_names import PACKET_US_DEFAULT
-from ledgerd.intake.cdr.platforms.quality.relayed_audio import PERCENT_PPM
-from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS
-from ledgerd.intake.cdr.platforms.quality.side_quality import count_sent, is_lost_before_relay
+from ledgerd.cdr.platforms.codec_names import PACKET_US_DEFAULT
+from ledgerd.cdr.platforms.quality.relayed_audio import PERCENT_PPM
+from ledgerd.cdr.platforms.quality.rtpengine_formulas import METHODS
+from ledgerd.cdr.platforms.quality.side_quality import count_sent, is_lost_before_relay
 from ledgerd.pairs.call_records import BAD_LOSS_PPM, MarkedCall, MemberRecord
 
 BETWEEN: Final = "between"

@@ -22,7 +22,7 @@ from ledger.batch_crypto import NONCE_BYTES
 from ledger.codec import Bytes33
 from ledger.crypto import check_public_key, hmac_sha256
 from ledger.errors import LedgerError
-from ledgerd.intake.vault.pair_settings import Period
+from ledgerd.records.vault.pair_settings import Period
 
 SLOTS: Final = 12
 PERIODS: Final = 3

@@ -1,4 +1,4 @@
-"""The HTTP client of the project's own programs: ``from ledgerd.remote import Client``."""
+"""Sends requests to nodes: ``from ledgerd.remote import Client``."""
 
 from ledgerd.client.base_client import DEFAULT_URL
 from ledgerd.client.live_events import read_events

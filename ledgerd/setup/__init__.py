@@ -1,1 +1,1 @@
-"""What a program needs before it starts: keys, a genesis, a test network, or a carrier's location."""
+"""The options and directories of nodes, agents and carriers, and the founding of chains."""

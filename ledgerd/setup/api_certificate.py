@@ -15,7 +15,7 @@ from typing import Final
 
 from ledger.errors import ConfigError
 from ledgerd.base.runtime.keys.envelope import Lock
-from ledgerd.intake.config.options import Address
+from ledgerd.setup.config.options import Address
 from ledgerd.setup.credentials import Files, certificate_files
 from p2p.addresses import LOOPBACK_OF_WILDCARD
 

@@ -23,8 +23,8 @@ from ledgerd.base.runtime.keyfile import (
     read_token,
     write_private,
 )
-from ledgerd.intake.config.options import Address
 from ledgerd.setup.carrier_location import NODE_TOKEN_FILE
+from ledgerd.setup.config.options import Address
 from ledgerd.setup.credentials import key_files, secret_files
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import HOST, free_ports

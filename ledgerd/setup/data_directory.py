@@ -26,7 +26,7 @@ from ledger.errors import ConfigError, StoreError, config_errors
 from ledger.storage.durable_files import is_present, read_if_present, replace_file
 from ledgerd.base.runtime.clock import now_utc
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
-from ledgerd.intake.config.options import NodeConfig
+from ledgerd.setup.config.options import NodeConfig
 
 PERMIT_FILE: Final = "may-create"
 SPOOL_PATH_FILE: Final = "agent-spool"

@@ -27,8 +27,8 @@ from ledgerd.base.runtime.keyfile import (
     write_private,
     write_secret,
 )
-from ledgerd.intake.config.options import NodeConfig
 from ledgerd.setup.cluster import ENERGY, GRID_ZONES
+from ledgerd.setup.config.options import NodeConfig
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from p2p.messages import DecisionConsents
 

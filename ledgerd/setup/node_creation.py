@@ -27,9 +27,9 @@ from ledgerd.base.runtime.keys.envelope import Lock
 from ledgerd.base.runtime.keys.protected_files import MARKER, find_marker, marker_contents
 from ledgerd.base.runtime.keys.token_key import open_token_key, token_has_key
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
-from ledgerd.intake.config.options import NO_ENDPOINT, Address
 from ledgerd.setup.api_certificate import CERTIFICATE_FILE, KEY_FILE, api_certificate_files
 from ledgerd.setup.carrier_location import NODE_CONFIG_FILE, NODE_TOKEN_FILE, is_initialised, is_standby, is_worker
+from ledgerd.setup.config.options import NO_ENDPOINT, Address
 from ledgerd.setup.credentials import Files, certificate_files, key_files, secret_files, token_files
 from ledgerd.setup.member_file import MemberFile
 

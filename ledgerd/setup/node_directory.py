@@ -18,8 +18,8 @@ from ledgerd.base.runtime.keyfile import read_small_file, read_token
 from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.client.tls import pin_certificate
-from ledgerd.intake.config.options import Address, NodeConfig, load_config, read_toml
 from ledgerd.setup.carrier_location import NODE_CONFIG_FILE, NODE_TOKEN_FILE
+from ledgerd.setup.config.options import Address, NodeConfig, load_config, read_toml
 from ledgerd.setup.data_directory import STORE, VAULT, has_note, has_store, permit_creation, write_note
 from ledgerd.setup.founding import parse_public_key
 from p2p.addresses import LOOPBACK_OF_WILDCARD, check_url
@@ -117,7 +117,7 @@ class NodeDirectory:
         """Set the site's country, and return the table ``[energy]``. Comments are kept. Raises ConfigError."""
         # Imported late: they are slow to load, and other commands only read.
         from ledgerd.base.runtime.toml_writer import update_toml
-        from ledgerd.intake.config.energy_options import energy_in_country, parse_energy_profile
+        from ledgerd.setup.config.energy_options import energy_in_country, parse_energy_profile
 
         options = read_toml(self.config_file)
         energy = energy_in_country(options.get("energy", {}), country, where=where)

@@ -111,6 +111,12 @@ GRACE_S = 20
 """A part that is ended gets this long to end what it started."""
 
 
+def full_name(module: str) -> str:
+    """Return the name under which a part's module is imported, whichever directory it is in."""
+    (path,) = Path(__file__).parent.rglob(f"{module}.py")
+    return ".".join(path.relative_to(Path(__file__).parents[1]).with_suffix("").parts)
+
+
 def _make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="./scripts/bench", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(PARTS) + "; all without a name")
@@ -290,7 +296,7 @@ def _run_here(module: str) -> int:
     set_up_logs("error", "text")
     # The log omits the messages of exceptions, but here they say why a part failed.
     sys.excepthook = sys.__excepthook__
-    figures = import_module(f"benchmarks.{module}").run()
+    figures = import_module(full_name(module)).run()
     with os.fdopen(output, "wb") as file:
         file.write(msgspec.json.encode(figures))
     return 0

@@ -53,7 +53,7 @@ def run_against(module: str, earlier: Checkout, rounds: int, run: RunTogether) -
             ours.append(current_round)
             theirs.append(earlier_round)
             continue
-        has_own_benchmark = earlier.scripts != own_scripts and (own_scripts / "benchmarks" / f"{module}.py").exists()
+        has_own_benchmark = earlier.scripts != own_scripts and any(own_scripts.glob(f"benchmarks/**/{module}.py"))
         if ours or not has_own_benchmark:
             return None
         if not is_full_size():

@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 
-from benchmarks.processes import pin_to_one_core
 from benchmarks.report import Figure
+from benchmarks.rigs.processes import pin_to_one_core
+from benchmarks.rigs.traffic import CHUNK_RECORDS, prepare_records, read_batches
 from benchmarks.scale import scaled
-from benchmarks.traffic import CHUNK_RECORDS, prepare_records, read_batches
 from ledger.cdr import CallRecord
 from ledger.storage.leveldb_handle import plyvel
 

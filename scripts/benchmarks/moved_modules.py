@@ -13,6 +13,75 @@ from types import ModuleType
 from typing import Final
 
 REGROUPED: Final = {
+    "carrier.upgrades": "upgrades",
+    "call_verification": "node.calls",
+    "backup": "node.backup",
+    "agent": "intake.agent",
+    "agent.sources": "intake.agent.inputs",
+    "cdr": "intake.cdr",
+    "governance.levels": "levels",
+    "agent.sources.spooler": "intake.agent.inputs.intake",
+    "node.api.record_submitter": "node.api.record_intake",
+    "carrier.service.routed_posts": "carrier.service.routed_intake",
+    "setup.config": "intake.config",
+    "base.kafka": "intake.kafka",
+    "records.vault": "intake.vault",
+    "cdr.sip": "intake.sip",
+    "setup.config.config_keys": "upgrades.config_keys",
+    **{
+        f"agent.program.{name}": f"node.programs.{name}"
+        for name in ("ledger_agent", "agent_sources", "agent_trunks", "agent_call_queries")
+    },
+    **{
+        f"cdr.files.{name}": f"intake.agent.inputs.{name}"
+        for name in ("document_reader", "file_summary", "database_cdrs")
+    },
+    "cdr.files.platform_guess": "intake.agent.discovery.platform_guess",
+    **{
+        f"records.{name}": f"intake.cdr.{name}"
+        for name in (
+            "builder",
+            "record_checks",
+            "record_quality",
+            "estimated_quality",
+            "streaming_session_records",
+            "sensitive_calls",
+        )
+    },
+    **{
+        f"records.energy.{name}": f"intake.cdr.{name}"
+        for name in ("energy_defaults", "energy_of_conferences", "energy_profile", "carbon_routing")
+    },
+    **{
+        f"records.partners.{name}": f"intake.cdr.{name}"
+        for name in (
+            "account_tags",
+            "call_ids",
+            "call_routes",
+            "day_keys",
+            "partner_references",
+            "route_marks",
+            "pair_linker",
+        )
+    },
+    **{
+        f"governance.{name}": f"remote.{name}"
+        for name in (
+            "decision_changes",
+            "decision_text",
+            "decisions",
+            "governance",
+            "level_terms",
+            "quorum",
+            "rule_translation",
+            "rule_trial",
+            "rule_words",
+            "service_level",
+            "votes",
+        )
+    },
+    "node.core.call_client": "node.calls.service.call_client",
+    "base.runtime.scrubber": "node.core.scrubber",
     **{f"base.{name}": name for name in ("http", "runtime", "schemas", "tables")},
     **{f"intake.{name}": name for name in ("agent", "cdr", "config", "kafka", "sip", "vault")},
     **{f"node.{name}": name for name in ("api", "backup", "calls", "programs", "simulator")},
@@ -73,16 +142,25 @@ def earlier_name(name: str) -> str | None:
 class MovedModules(Loader):
     """An import hook for the modules that the release under test lacks, and for their packages."""
 
+    def __init__(self) -> None:
+        self._searched: set[str] = set()
+        """The names that are being looked up. Some packages have moved back to an earlier name."""
+
     def find_spec(self, name: str, _path: Sequence[str] | None, _target: ModuleType | None = None) -> ModuleSpec | None:
         """Return how to import a module; None if it is not one of these."""
         if name in BORROWED:
             return spec_from_file_location(name, BORROWED[name])
+        if name in self._searched:
+            return None
         earlier = earlier_name(name)
+        self._searched.add(name)
         try:
             spec = find_spec(earlier) if earlier else None
         except ModuleNotFoundError:
             # The earlier package is older than the release under test.
             spec = None
+        finally:
+            self._searched.remove(name)
         if spec is not None and spec.submodule_search_locations is None:
             return ModuleSpec(name, self, loader_state=earlier)
         # A package stays empty. With the earlier one's directory, its modules would be imported a second time.

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from random import Random
 from typing import Final
 
-from ledgerd.intake.config.options import Address
+from ledgerd.setup.config.options import Address
 
 CHUNK_BYTES: Final = 64 * 1024
 AGAIN_S: Final = 0.2

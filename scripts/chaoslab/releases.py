@@ -14,8 +14,8 @@ from harness import wall_clock
 
 from ledger.errors import ConfigError
 from ledger.genesis import genesis_from_json
-from ledgerd.intake.config.options import parse_address
 from ledgerd.setup.cluster import Cluster, ClusterNode
+from ledgerd.setup.config.options import parse_address
 from ledgerd.setup.free_ports import reserve_port
 
 PYTHONS: Final = ("bin/python", ".venv/bin/python")

@@ -35,11 +35,11 @@ from harness.stage import NotHeld, Screen, held, play
 from harness.worker_machines import PARTITIONS, TOPIC, enrol_worker, ledgerctl, start_serving, watch_topic
 from siplab.places import Place, places_for
 
+from ledgerd.agent.sources.file_feed import AgentConnection
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.carrier.audit.text_report import describe_report
 from ledgerd.carrier.installation.creation import create_carrier
 from ledgerd.carrier.installation.directory import CarrierSettings
-from ledgerd.intake.agent.inputs.file_feed import AgentConnection
 from ledgerd.remote import ApiFault, Client
 from ledgerd.setup.free_ports import HOST, free_ports
 

@@ -34,9 +34,9 @@ from ledger.errors import ConfigError, LedgerError  # noqa: E402
 from ledger.state.record_index import RecordsOnBranch  # noqa: E402
 from ledger.state.transition import BodyBuilder, block_time_ms  # noqa: E402
 from ledgerd.base.runtime.logs import get_log, set_up_logs  # noqa: E402
-from ledgerd.intake.config.options import NodeConfig, load_config  # noqa: E402
 from ledgerd.node.programs.ledgerd import read_genesis, run_node  # noqa: E402
 from ledgerd.node.service import node as node_module  # noqa: E402
+from ledgerd.setup.config.options import NodeConfig, load_config  # noqa: E402
 
 LOOPBACK = {"127.0.0.1", "::1", "localhost"}
 

@@ -9,8 +9,8 @@ import msgspec
 import tomlkit
 
 from ledgerd.base.runtime.keyfile import Token, new_token, read_tokens, write_private
-from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import ENERGY, Cluster, ClusterNode
+from ledgerd.setup.config.options import Address
 from ledgerd.setup.free_ports import HOST, free_ports
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ledger.crypto import PrivateKey
 from ledgerd.base.runtime.keyfile import write_private
-from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import GRID_ZONES, Cluster, ClusterNode, node_toml, write_node_directory
+from ledgerd.setup.config.options import Address
 from ledgerd.setup.free_ports import HOST, free_ports
 
 

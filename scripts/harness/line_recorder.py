@@ -4,7 +4,7 @@ All processes map one file, which has a byte for each line, and set that byte be
 process inherits the mapping, and nothing is saved at exit, so ``os._exit`` and signals lose nothing. The collector of
 coverage.py saves at exit. It would miss the product's child processes, which are normally ended with SIGKILL.
 
-Python imports this module at each start, so it imports little. Tested in ``tests/test_line_coverage.py``.
+Python imports this module at each start, so it imports little. Tested in ``tests/project/test_line_coverage.py``.
 """
 
 import marshal

@@ -50,7 +50,7 @@ GROUPS: Final = {
         "positions",
         ".",
     ),
-    "first_books": Group("ledgerd/upgrades/from_1_2", "books", "../../carrier/books"),
+    "first_books": Group("ledgerd/carrier/upgrades/from_1_2", "books", "../../carrier/books"),
     "signing": Group(
         "consensus",
         "signing_permissions restart_guard",

@@ -45,13 +45,13 @@ PROGRAMS = (
 IMPORTED_LATE = (
     *(
         "ledgerd.node.programs.ledgerd",
-        "ledgerd.node.programs.ledger_agent",
+        "ledgerd.agent.program.ledger_agent",
         "ledgerd.carrier.service.settlement_service",
     ),
     *("ledgerd.carrier.settlement.disputes.disputes", "ledgerd.cli.common.output", "duckdb", "encodings.idna"),
     *(
         "ledgerd.carrier.app.main",
-        "ledgerd.upgrades.service_conversions",
+        "ledgerd.carrier.upgrades.service_conversions",
         "ledgerd.carrier.installation.invitations.storage",
         "phonenumbers",
         "rich._emoji_codes",

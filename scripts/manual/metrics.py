@@ -15,13 +15,13 @@ from unittest.mock import MagicMock
 
 from prometheus_client.core import Metric
 
+from ledgerd.agent import http_api as agent
 from ledgerd.base.http.server_tls import CertificateMetrics
 from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.carrier.app import status
 from ledgerd.carrier.assurance.alarms.views import alarm_metric
 from ledgerd.carrier.billing.accounts import metrics as settlement
 from ledgerd.carrier.installation.reconciliation import Reconciliation
-from ledgerd.intake.agent import http_api as agent
 from ledgerd.node.api import metrics as node
 from ledgerd.node.api.levels.counting_job import CountingJob
 from ledgerd.node.api.levels.metrics import LevelMetrics

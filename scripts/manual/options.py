@@ -10,7 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from ledgerd.intake.config.options import (
+from ledgerd.setup.config.options import (
     AGENT_ENVIRONMENT_PREFIX,
     ENVIRONMENT_PREFIX,
     AgentConfig,

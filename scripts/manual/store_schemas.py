@@ -14,24 +14,24 @@ from tempfile import TemporaryDirectory
 from types import ModuleType
 from typing import Final
 
+from ledgerd.agent import call_counts
+from ledgerd.agent.building.pending_documents import PendingDocuments
+from ledgerd.agent.delivery import routed_batches
+from ledgerd.agent.delivery.outbox import Outbox
+from ledgerd.agent.program import agent_trunks
+from ledgerd.agent.sources.table_progress import TableProgress
 from ledgerd.carrier.assurance.traffic.table import TrafficDatabase
 from ledgerd.carrier.billing.legs.call_database import CallDatabase
 from ledgerd.carrier.billing.legs.duplicates import DuplicateFinder
 from ledgerd.carrier.mediation.routed_calls import router_tables
 from ledgerd.carrier.mediation.router.recovery.table_copies import TableCopies
-from ledgerd.intake.agent import call_counts
-from ledgerd.intake.agent.building.pending_documents import PendingDocuments
-from ledgerd.intake.agent.delivery import routed_batches
-from ledgerd.intake.agent.delivery.outbox import Outbox
-from ledgerd.intake.agent.inputs.table_progress import TableProgress
-from ledgerd.intake.vault import expired_records, pair_settings
-from ledgerd.intake.vault.schema import PENDING_LEGS_SCHEMA
-from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.records.table.catalogue import CATALOGUE_NAME, Catalogue
 from ledgerd.node.api.records.table.snapshot import Progress
-from ledgerd.node.programs import agent_trunks
 from ledgerd.rating.schedule import store as schedule_store
 from ledgerd.rating.schedule.database import create_database
+from ledgerd.records.vault import expired_records, pair_settings
+from ledgerd.records.vault.schema import PENDING_LEGS_SCHEMA
+from ledgerd.records.vault.vault import Vault
 from manual.markup import ROOT
 from manual.sql_statements import format_statement, read_statements
 
@@ -65,7 +65,7 @@ def _declared_in(module: ModuleType) -> list[str]:
 
 def _vault(directory: Path) -> Sections:
     users: dict[str, Callable[[Vault], object]] = {
-        "vault.sqlite: the tables of every vault. See ledgerd/intake/vault/schema.py.": lambda _vault: None,
+        "vault.sqlite: the tables of every vault. See ledgerd/records/vault/schema.py.": lambda _vault: None,
         "Added by an agent, for its outbox.": Outbox,
         "Added by an agent, for waiting documents and recent rows of Asterisk.": PendingDocuments,
         "Added by a carrier's router. See ledgerd/carrier/mediation/routed_calls/table_list.py.": (
@@ -83,7 +83,7 @@ def _vault(directory: Path) -> Sections:
         sections[heading] = [sql for sql in read_statements(directory / "vault.sqlite") if sql not in listed]
         listed.update(sections[heading])
     return sections | {
-        "Added on first use. See ledgerd/intake/vault/expired_records.py.": _declared_in(expired_records),
+        "Added on first use. See ledgerd/records/vault/expired_records.py.": _declared_in(expired_records),
         "Added when calls are first counted.": _declared_in(call_counts),
         "Added with the first batch from the router.": _declared_in(routed_batches),
         "Added when a trunk is first assigned through an agent.": _declared_in(agent_trunks),
@@ -148,7 +148,7 @@ def _catalogue(directory: Path) -> Sections:
 def _table_progress(directory: Path) -> Sections:
     path = directory / "progress.sqlite"
     TableProgress(path, "cdr").close()
-    return {"WATCH.TABLE.sqlite. See ledgerd/intake/agent/inputs/table_progress.py.": read_statements(path)}
+    return {"WATCH.TABLE.sqlite. See ledgerd/agent/sources/table_progress.py.": read_statements(path)}
 
 
 STORES: Final = {

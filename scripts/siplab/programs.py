@@ -201,7 +201,7 @@ async def start_kamailio(
     store = folder / "dialogs.db"
     if not store.exists():
         # Imported late, because benchmarks import this module beside earlier releases too.
-        from ledgerd.intake.agent.discovery.dialog_store import create_dialog_store
+        from ledgerd.agent.discovery.dialog_store import create_dialog_store
 
         create_dialog_store(store, "kamailio")
     settings = {"DIALOG_DB": f'"sqlite://{store}"', "UNSENT_FILE": f'"{folder / "unsent.jsonl"}"'} | settings

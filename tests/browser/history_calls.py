@@ -18,12 +18,12 @@ from ledger.genesis import chain_id_of
 from ledger.readable_json import to_readable
 from ledger.transaction import make_transaction, tx_id_of
 from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_fields
+from ledgerd.call_verification.registrations import make_certificate
 from ledgerd.client.joint_call import JointCall, Measured, Side, joint_call_text, sign_joint_call
 from ledgerd.client.own_number_keys import NumberCertificate, UserKey
-from ledgerd.node.calls.registrations import make_certificate
 from tests.browser.kit import HOUR_MS, MEMBER, DevNode
+from tests.kits.waiting import wait_until
 from tests.ledger.field_proofs import prove_field
-from tests.waiting import wait_until
 
 OWN: Final = "+442071838750"
 

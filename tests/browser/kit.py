@@ -24,7 +24,7 @@ from ledger.transaction import make_transaction, tx_id_of
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.node.api.explorer.page import CONTENT_SECURITY_POLICY
 from ledgerd.remote import Client
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parent.parent.parent
 MEMBER = "dev"

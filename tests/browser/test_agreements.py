@@ -31,7 +31,7 @@ from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import Settling
 from tests.integration.cluster_kit import WarmAgent, WarmNode, get, wall_ms
 from tests.integration.openapi_check import check_answer
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = [*BROWSER, pytest.mark.timeout(600)]
 COMMAND_OR_OPTION = re.compile(r"ledger-settle|ledgerctl|ledger-agent|--[a-z]")

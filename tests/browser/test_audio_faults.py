@@ -9,7 +9,7 @@ from playwright.async_api import Page, expect
 import ledgerd
 from ledger.readable_json import to_readable
 from tests.browser.kit import BROWSER, DevNode
-from tests.ledgerd.intake.cdr.captures.impaired_calls import G711, OPUS, Script, Way, record_of
+from tests.ledgerd.cdr.captures.impaired_calls import G711, OPUS, Script, Way, record_of
 
 pytestmark = BROWSER
 

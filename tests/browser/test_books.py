@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import pytest
 from playwright.async_api import expect
 
-from ledgerd.node.backup.books_gap import open_books_gap
+from ledgerd.backup.books_gap import open_books_gap
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
 from tests.integration.service.books_kit import carrier_with_open_periods, check_invoice, periods_before

@@ -22,8 +22,8 @@ from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.state.validation import check_transaction
 from ledger.state_entries import KeyEntry, KeyStatus
 from ledger.transaction import Transaction, tx_id_of
-from ledgerd.intake.cdr.platforms.quality.codec_values import find_values
-from ledgerd.intake.cdr.platforms.quality.heard_audio import Heard, rate_r_milli
+from ledgerd.cdr.platforms.quality.codec_values import find_values
+from ledgerd.cdr.platforms.quality.heard_audio import Heard, rate_r_milli
 from tests.browser.kit import BROWSER, serve_modules
 from tests.ledger.models.ratable_codecs import is_ratable
 

@@ -18,8 +18,8 @@ from ledgerd.base.runtime.keyfile import write_key
 from tests.browser.explorer_kit import CONTRAST, show
 from tests.browser.kit import BROWSER, DevNode, running_node
 from tests.integration.service.whole_way_kit import TwoServices, until
-from tests.ledgerd.levels.rated_calls import post_rated_calls
-from tests.waiting import wait_out_month_end, wait_until
+from tests.kits.waiting import wait_out_month_end, wait_until
+from tests.ledgerd.governance.levels.rated_calls import post_rated_calls
 
 pytestmark = BROWSER
 

@@ -27,8 +27,8 @@ from tests.browser.month_kit import (
     three_carriers,
     write_deck,
 )
+from tests.kits.waiting import wait_out_month_end
 from tests.ledgerd.carrier.billing.statements.files.test_balance_pdf import text_of
-from tests.waiting import wait_out_month_end
 
 pytestmark = [*BROWSER, pytest.mark.timeout(900)]
 COMMENT = "Your switch <b>missed</b> the end of these calls, see ticket 20270104"

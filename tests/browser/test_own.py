@@ -13,7 +13,7 @@ from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, DevNode
 from tests.integration.api_node import NOW_MS
 from tests.integration.node.api.api_kit import with_private
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = BROWSER
 

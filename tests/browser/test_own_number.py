@@ -11,7 +11,7 @@ from ledgerd import check_receipt
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.setup.free_ports import free_ports
 from tests.browser.kit import BROWSER, DevNode, running_node
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = BROWSER
 

@@ -15,8 +15,8 @@ from ledgerd.carrier.mediation.trunks.trunks_file import parse_trunk, write_trun
 from ledgerd.cli.carrier.payments import payments_app
 from tests.browser.kit import BROWSER, HIDDEN_CELLS
 from tests.browser.month_kit import CHAIN_MS, MONTH, Analyst
-from tests.carrier_kit import make_carrier, make_chain
-from tests.service_kit import kamailio_cdr, serving
+from tests.kits.carrier_kit import make_carrier, make_chain
+from tests.kits.service_kit import kamailio_cdr, serving
 
 pytestmark = [*BROWSER, pytest.mark.timeout(600)]
 ALPHA, BETA, CUSTOMER = "192.0.2.1", "192.0.2.2", "10.0.0.7"

@@ -12,12 +12,12 @@ import pytest
 from playwright.async_api import Browser, Page
 
 from ledger.cdr import Leg, Observer, ReleasedBy
-from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from tests.browser.kit import BROWSER, ROOT
 from tests.integration.proxy_kit import ANSWERS, CALLER, DROP_EVERY, Proxy, sdp_port
 from tests.integration.sip.test_phone_proxy import ANNA, BEN, credentials, phone_proxy
 from tests.integration.sip.test_phone_proxy import pytestmark as needs_programs
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = [*BROWSER, *(mark for mark in needs_programs if mark.name != "xdist_group")]
 

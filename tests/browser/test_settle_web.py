@@ -17,7 +17,7 @@ from playwright.async_api import expect
 
 from ledgerd.file_checks.verdict.profiles import read_profile
 from tests.browser.kit import BROWSER
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = BROWSER
 SAMPLES = Path(__file__).parents[2] / "examples" / "settlement"

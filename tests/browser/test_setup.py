@@ -6,7 +6,7 @@ import pytest
 from playwright.async_api import Page
 
 from tests.browser.kit import BROWSER, DevNode
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = BROWSER
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from playwright.async_api import Page
 
 from ledger.streaming_session import Shown, VideoCodec
-from ledgerd.intake.cdr.platforms.streaming.player_reports import make_player
+from ledgerd.cdr.platforms.streaming.player_reports import make_player
 from tests.browser.kit import BROWSER
 
 pytestmark = BROWSER

@@ -13,23 +13,23 @@ from typing import Final
 from pyrad.packet import AcctPacket
 
 from ledger.errors import EncodingError
-from ledgerd.intake.agent.inputs.document_reader import gunzip_body, read_documents
-from ledgerd.intake.agent.inputs.intake import check_post_without_cdrs, validate_document
-from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
-from ledgerd.intake.agent.inputs.radius_packets import parse_request, read_dictionary
-from ledgerd.intake.cdr.builder import CarrierProfile, build_record
-from ledgerd.intake.cdr.numbers import normalize_party
-from ledgerd.intake.cdr.platforms.base import Adapter
-from ledgerd.intake.cdr.platforms.hep_cdrs import make_hep
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.node.calls.prefixes import parse_digits
+from ledgerd.agent.sources.kafka_messages import MessageReader
+from ledgerd.agent.sources.radius_packets import parse_request, read_dictionary
+from ledgerd.agent.sources.spooler import check_post_without_cdrs, validate_document
+from ledgerd.call_verification.prefixes import parse_digits
+from ledgerd.cdr.files.document_reader import gunzip_body, read_documents
+from ledgerd.cdr.numbers import normalize_party
+from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.hep_cdrs import make_hep
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.records.builder import CarrierProfile, build_record
 from tests.fuzzing.target import Target
-from tests.ledgerd.intake.agent.inputs.kit import FORMS, PLACE
-from tests.ledgerd.intake.cdr.builder_kit import KEY, SALTS, energy_profile
-from tests.ledgerd.intake.cdr.captures.capture_kit import call_with_audio, capture_of, over_tcp, over_udp, write_capture
-from tests.ledgerd.intake.cdr.documents import split_documents
-from tests.ledgerd.intake.cdr.platforms.fuzzing import outcome
-from tests.ledgerd.intake.cdr.validity_kit import CASES, KAMAILIO, bodies_of, holds
+from tests.ledgerd.agent.sources.kit import FORMS, PLACE
+from tests.ledgerd.cdr.captures.capture_kit import call_with_audio, capture_of, over_tcp, over_udp, write_capture
+from tests.ledgerd.cdr.documents import split_documents
+from tests.ledgerd.cdr.platforms.fuzzing import outcome
+from tests.ledgerd.records.builder_kit import KEY, SALTS, energy_profile
+from tests.ledgerd.records.validity_kit import CASES, KAMAILIO, bodies_of, holds
 
 PROFILE: Final = CarrierProfile(KEY, energy=energy_profile(), region="GB")
 PARTIES: Final = (

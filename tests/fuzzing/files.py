@@ -25,6 +25,8 @@ from ledger.genesis import chain_id_of, genesis_from_json
 from ledger.state_entries import VotingEntry
 from ledger.storage.leveldb_log_repair import cut_unfinished_write
 from ledger.storage.segments import Segments, bodies_at
+from ledgerd.agent.spool import frames
+from ledgerd.agent.spool.frames import decode_frames, encode_frames, find_next_frame, is_interrupted_write
 from ledgerd.audit.archive import archive_file
 from ledgerd.audit.archive.archive_file import ArchivedBlock, ArchiveProof, ArchiveReader, FrameType, Span
 from ledgerd.audit.chain.export import ExportReader, export_block, export_finality, make_preamble
@@ -38,6 +40,7 @@ from ledgerd.audit.reference.receipts import verify_receipt_facts
 from ledgerd.audit.reference.wire import Refused, Unusable
 from ledgerd.audit.transparency_log.signed_notes import parse_note, parse_tree_head
 from ledgerd.audit.transparency_log.tiles import parse_tile
+from ledgerd.backup.backup_file import FORMAT, BackupInfo, BackupReader, BackupWriter
 from ledgerd.base.tables.table_file import open_table
 from ledgerd.carrier.settlement.disputes.arbitration import decode_award, encode_award
 from ledgerd.carrier.settlement.messages.claims import Award, SignedAward
@@ -52,20 +55,17 @@ from ledgerd.file_checks.invoices.invoice_file import InvoiceFile
 from ledgerd.file_checks.invoices.invoice_number import find_invoice_number
 from ledgerd.file_checks.invoices.totals import reconcile
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.intake.agent.spool import frames
-from ledgerd.intake.agent.spool.frames import decode_frames, encode_frames, find_next_frame, is_interrupted_write
-from ledgerd.intake.vault.key_lines import DERIVED, WRAPPED_BYTES, chunks_in, encode_wrapped_line
-from ledgerd.intake.vault.old_rows.compression import decompress
-from ledgerd.node.backup.backup_file import FORMAT, BackupInfo, BackupReader, BackupWriter
+from ledgerd.records.vault.key_lines import DERIVED, WRAPPED_BYTES, chunks_in, encode_wrapped_line
+from ledgerd.records.vault.old_rows.compression import decompress
 from tests.fuzzing.target import Target
 from tests.ledger.ledger_samples import GENESIS
 from tests.ledger.storage.kit import IDS, place_of
+from tests.ledgerd.agent.spool.kit import DOCUMENTS, START
 from tests.ledgerd.audit.transparency_log.kit import CHECKPOINT, EXAMPLE
 from tests.ledgerd.carrier.upkeep.leaving import test_verification as closing_archives
 from tests.ledgerd.file_checks.calls.file_forms import FORMS, PLAIN
 from tests.ledgerd.file_checks.invoices.electronic.documents import cii, ubl
-from tests.ledgerd.intake.agent.spool.kit import DOCUMENTS, START
-from tests.ledgerd.intake.vault.kit import WHOLE_CDR
+from tests.ledgerd.records.vault.kit import WHOLE_CDR
 from tests.p2p.message_vectors import IDS as BLOCK_IDS
 from tests.p2p.message_vectors import example_block
 

@@ -24,13 +24,13 @@ from ledger.state.validation import check_transaction
 from ledger.storage.store import MemoryStore
 from ledger.transaction import Kind, Transaction
 from ledgerd.audit.reference import structs, wire
+from ledgerd.call_verification.message_encryption import NONCE_BYTES, MessageDecryptor, UndecryptableError
+from ledgerd.call_verification.messages import decode_call_message, encode_call_message
+from ledgerd.call_verification.registrations import Registration
+from ledgerd.call_verification.service.direct_connections import DirectConnection, DirectConnections
 from ledgerd.carrier.settlement.messages import encrypted_messages as letters
-from ledgerd.node.calls.message_encryption import NONCE_BYTES, MessageDecryptor, UndecryptableError
-from ledgerd.node.calls.messages import decode_call_message, encode_call_message
-from ledgerd.node.calls.registrations import Registration
-from ledgerd.node.calls.service.direct_connections import DirectConnection, DirectConnections
-from ledgerd.remote.rule_translation import translate_rule
-from ledgerd.remote.rule_words import rule_consequences, rule_text
+from ledgerd.governance.rule_translation import translate_rule
+from ledgerd.governance.rule_words import rule_consequences, rule_text
 from p2p.call_messages import Sealed
 from p2p.handshake import Side
 from p2p.messages import TYPE_BYTES, Row, SnapshotPart, decode_message, encode_message
@@ -38,8 +38,8 @@ from tests.fuzzing.target import Target
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, STATE
 from tests.ledger.record_samples import good_record
 from tests.ledger.rules.kit import IN_PYTHON, RULES, sign_items
+from tests.ledgerd.call_verification.kit import MESSAGES, NOW_MS, OWN, Book, registration
 from tests.ledgerd.carrier.settlement.messages.kit import OFFERED, SALT
-from tests.ledgerd.node.calls.kit import MESSAGES, NOW_MS, OWN, Book, registration
 from tests.p2p.kit import side
 from tests.p2p.message_vectors import example_block, example_messages
 from tests.p2p.snapshot_kit import GENESIS as SNAPSHOT_GENESIS

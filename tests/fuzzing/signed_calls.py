@@ -11,8 +11,8 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from ledgerd.node.calls.passports import find_proof, parse_passports
-from ledgerd.node.calls.stir_certificates import (
+from ledgerd.call_verification.passports import find_proof, parse_passports
+from ledgerd.call_verification.stir_certificates import (
     TrustedAuthorities,
     UntrustedCertificate,
     carrier_code,
@@ -21,9 +21,9 @@ from ledgerd.node.calls.stir_certificates import (
     revoked_certificates,
     signer_certificate_url,
 )
-from ledgerd.node.calls.x509_documents import FAULTS, load_certificate, load_revocation_list
+from ledgerd.call_verification.x509_documents import FAULTS, load_certificate, load_revocation_list
 from tests.fuzzing.target import Target
-from tests.ledgerd.node.calls.kit import CALLEE, CALLER, CLAIMS, HEAD, encoded
+from tests.ledgerd.call_verification.kit import CALLEE, CALLER, CLAIMS, HEAD, encoded
 
 MADE: Final = json.loads((Path(__file__).parents[1] / "ledgerd" / "fixtures" / "stir_identity.json").read_text())
 NOW_S: Final = MADE["now_s"]
@@ -37,7 +37,7 @@ REVOCATIONS: Final = b64decode(
     "aHR0cHM6Ly9wYS5leGFtcGxlL2EucGVtMAoGCCqGSM49BAMCA0kAMEYCIQDoT1F2S9oHYbYsTVoMDQKawkHzePlxVnJBhCEKGvGp"
     "0QIhAIx4YEcQvlF8xjy5Zg+NZeyTmhyW17lyXqHAKEE6wdlw"
 )
-"""Three certificates of two authorities, as ``tests.stir_kit`` makes such a list."""
+"""Three certificates of two authorities, as ``tests.kits.stir_kit`` makes such a list."""
 
 
 def forwarded_header() -> bytes:

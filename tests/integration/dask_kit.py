@@ -11,7 +11,7 @@ from pathlib import Path
 
 from distributed import Client
 
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 WAIT_S = 60.0
 """Longer than a start takes on a busy machine."""

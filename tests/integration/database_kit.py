@@ -18,9 +18,9 @@ import psycopg
 import pymysql
 
 from ledgerd.setup.free_ports import free_ports
-from tests.processes import children_of, is_gone
-from tests.tls_kit import write_certificate
-from tests.waiting import wait_until
+from tests.kits.processes import children_of, is_gone
+from tests.kits.tls_kit import write_certificate
+from tests.kits.waiting import wait_until
 
 START_S: Final = 60.0
 USER: Final = "reader"

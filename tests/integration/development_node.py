@@ -10,7 +10,7 @@ from pathlib import Path
 from harness.warm_start import start_program
 
 from ledgerd.setup.free_ports import free_ports
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 @contextmanager

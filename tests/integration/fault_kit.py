@@ -23,11 +23,11 @@ from harness.local_processes import LocalNode
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, Role, chain_id_of
 from ledger.state.state import genesis_state
-from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import Cluster, ClusterNode
+from ledgerd.setup.config.options import Address
 from p2p.messages import Message
 from p2p.transport import Transport, TransportConfig
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.waiting import WAIT_S, wait_until
 
 CHUNK_BYTES = 64 * 1024
 CALL_SECONDS = 20

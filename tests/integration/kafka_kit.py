@@ -11,8 +11,8 @@ from aiokafka.protocol.admin import CreateAclsRequest, DescribeAclsRequest
 from harness.kafka_broker import KafkaBroker
 
 from ledgerd.setup.free_ports import free_ports
-from tests.tls_kit import write_certificate
-from tests.waiting import until
+from tests.kits.tls_kit import write_certificate
+from tests.kits.waiting import until
 
 USER: Final = "agent"
 PASSWORD: Final = 'a "test" password'

@@ -16,8 +16,8 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from ledgerd.intake.agent.discovery.dialog_store import create_dialog_store
-from tests import waiting
+from ledgerd.agent.discovery.dialog_store import create_dialog_store
+from tests.kits import waiting
 
 ROOT = Path(__file__).parents[2]
 sys.path.insert(0, str(ROOT / "scripts"))

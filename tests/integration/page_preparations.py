@@ -18,7 +18,7 @@ from ledgerd.setup.member_file import MemberFile
 from tests.integration.cluster_kit import Feeder, metric
 from tests.integration.documented_commands import ROOT
 from tests.integration.typing_desk import CALLER, Desk, cdr_of
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 FIXTURES = ROOT / "tests" / "ledgerd" / "fixtures"
 OPEN_DECISION = "$(ledgerctl proposals | sed -n 's/^decision //p')"

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "scripts"))
 
@@ -22,7 +22,7 @@ from siplab.programs import PRIVATE_MIB, free_udp_port, missing_packages, start_
 from siplab.sink import Sink
 from siplab.sip import Callee, Caller, Dialog, Endpoint, Message, new_branch, reply, sdp, sdp_port, tag_of, uri_of
 
-from tests import waiting
+from tests.kits import waiting
 
 MISSING = missing_packages()
 NEEDS_PROGRAMS = [

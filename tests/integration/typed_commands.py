@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ledgerd.setup.free_ports import free_ports
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 TYPED_S = 60
 FOLDERS = r"(?<![\w./])(?=/(?:backup|etc|mnt|opt|srv|tmp|usr|var)/)"

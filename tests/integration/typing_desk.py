@@ -22,8 +22,8 @@ from ledgerd.setup.cluster import ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import WarmAgent, WarmNode, post, wall_ms
 from tests.integration.typed_commands import Terminal
-from tests.manual import read_page
-from tests.waiting import wait_until
+from tests.kits.manual import read_page
+from tests.kits.waiting import wait_until
 
 CALLER, CALL_ID = "+442071838750", "1f0a-77@10.0.0.5"
 

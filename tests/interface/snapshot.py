@@ -104,8 +104,8 @@ def commands():
 
 
 def configuration():
-    from ledgerd.intake.config import energy_options
-    from ledgerd.intake.config import options as config
+    from ledgerd.setup.config import energy_options
+    from ledgerd.setup.config import options as config
 
     for name, kind in (("node", config.NodeConfig), ("agent", config.AgentConfig)):
         yield f"configuration {name}", [field.name for field in dataclasses.fields(kind)]
@@ -117,7 +117,7 @@ def carrier_configuration():
     from ledgerd.carrier.installation.directory import CarrierSettings, ChainSettings
     from ledgerd.carrier.installation.mail_server import MailSettings
     from ledgerd.carrier.service.chain_settings import OWN_NODE_OPTIONS, SettlementOptions
-    from ledgerd.intake.config.options import OPTIONS
+    from ledgerd.setup.config.options import OPTIONS
 
     for name, kind in (
         ("carrier.toml", CarrierSettings),

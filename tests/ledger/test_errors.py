@@ -9,7 +9,7 @@ import pytest
 from ledger.errors import InputError, LedgerError
 from ledger.texts import Setting, Text
 from ledgerd.base.tables.time_columns import AmbiguousDateError
-from tests.project_files import ROOT
+from tests.kits.project_files import ROOT
 
 
 def subclasses_of(kind):

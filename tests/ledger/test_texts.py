@@ -23,7 +23,7 @@ SHOWN_ON_PAGES = (
 HINTS_SHOWN_ON_PAGES = (
     "ledger",
     "ledgerd/node/api",
-    "ledgerd/node/calls",
+    "ledgerd/call_verification",
     "ledgerd/base/http",
     "ledgerd/node/core",
     "ledgerd/remote",
@@ -32,7 +32,7 @@ HINTS_SHOWN_ON_PAGES = (
 ONLY_IN_TERMINALS = {
     "ledgerd/node/api/phone_proxy.py",
     "ledgerd/node/core/node_keys.py",
-    "ledgerd/remote/decisions.py",
+    "ledgerd/governance/decisions.py",
     "ledgerd/remote/witness.py",
 }
 """Their errors stop a program's start, or come from commands."""

@@ -10,25 +10,25 @@ import pytest
 
 ON_DISK = (
     # A disk's file system gives a new file the inode of a deleted one, which must not hide that it was replaced.
-    "tests/integration/intake/agent/test_agent_files.py",
+    "tests/integration/agent/test_agent_files.py",
     "tests/integration/carrier/test_",
     "tests/integration/upgrades/adoption/",
     "tests/integration/service/test_whole_way_mishaps.py",
     "tests/integration/carrier/upkeep/standby/",
-    "tests/ledgerd/intake/agent/dead_letters/",
-    "tests/ledgerd/intake/agent/inputs/",
-    "tests/ledgerd/node/calls/service/",
+    "tests/ledgerd/agent/dead_letters/",
+    "tests/ledgerd/agent/sources/",
+    "tests/ledgerd/call_verification/service/",
     "tests/ledgerd/carrier/installation/",
     "tests/ledgerd/carrier/mediation/trunks/test_",
     "tests/ledgerd/file_checks/exports/test_watched_exports.py",
     "tests/ledgerd/base/runtime/",
     "tests/ledgerd/carrier/upkeep/standby/",
     # It takes time to sync, so random kills also hit a process in the middle of a commit.
-    "tests/integration/intake/agent/test_agent.py",
+    "tests/integration/agent/test_agent.py",
     "tests/integration/cluster/test_cluster.py::test_fifty_kills",
     "tests/ledger/storage/",
-    "tests/ledgerd/intake/agent/spool/",
-    "tests/ledgerd/intake/vault/test_vault.py",
+    "tests/ledgerd/agent/spool/",
+    "tests/ledgerd/records/vault/test_vault.py",
     # Only writes to a disk are counted in /proc.
     "tests/integration/project/test_scripts_run.py::test_a_benchmark_runs[carrier]",
 )

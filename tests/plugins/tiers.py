@@ -29,7 +29,7 @@ JOURNEYS = (
     # A wholesale carrier's customer and supplier without ledgerd, from trunks and decks to verified statements.
     "tests/integration/service/test_reference_carrier.py::test_partners_without_ledgerd_get_statements_that_equal_the_model",
     # An agent is killed and restarted.
-    "tests/integration/intake/agent/test_agent.py::test_killed_under_load_it_loses_nothing_that_it_acknowledged",
+    "tests/integration/agent/test_agent.py::test_killed_under_load_it_loses_nothing_that_it_acknowledged",
     # An upgrade from the latest release, and back.
     f"{UPGRADE}[{LATEST_RELEASE}]",
 )
@@ -157,10 +157,10 @@ COSTLY_UNIT_TESTS = (
     "tests/ledgerd/carrier/assurance/traffic/test_views.py",
     "tests/ledgerd/file_checks/exports/test_directions.py",
     "tests/ledgerd/file_checks/exports/test_partial_records.py",
-    "tests/ledgerd/intake/agent/test_crashes.py",
-    "tests/ledgerd/intake/vault/old_rows/test_release_1_3.py",
-    "tests/ledgerd/intake/vault/old_tables/test_party_index.py",
-    "tests/ledgerd/intake/vault/test_vault_model.py::test_a_killed_vault_shows_the_state_before_or_after_the_operation",
+    "tests/ledgerd/agent/test_crashes.py",
+    "tests/ledgerd/records/vault/old_rows/test_release_1_3.py",
+    "tests/ledgerd/records/vault/old_tables/test_party_index.py",
+    "tests/ledgerd/records/vault/test_vault_model.py::test_a_killed_vault_shows_the_state_before_or_after_the_operation",
     "tests/ledgerd/pairs/test_generated_calls.py",
     "tests/ledgerd/rating/decks/workbook/test_origins.py",
     "tests/ledgerd/rating/schedule/test_schedule.py::test_any_uploads_corrections_and_undos_give_the_rates_of_the_model",
@@ -171,7 +171,11 @@ ONE_CASE_BY_DEFAULT = (
     "tests/ledgerd/audit/",
     "tests/ledgerd/carrier/",
     "tests/ledgerd/file_checks/",
-    "tests/ledgerd/intake/",
+    "tests/ledgerd/agent/",
+    "tests/ledgerd/base/kafka/",
+    "tests/ledgerd/cdr/",
+    "tests/ledgerd/records/",
+    "tests/ledgerd/setup/config/",
     "tests/ledgerd/rating/",
 )
 """Where cases add up to minutes. The default tier runs one case of each test, and continuous integration all."""
@@ -184,7 +188,7 @@ SAMPLED_WHEN_QUICK = (
     "tests/ledgerd/carrier/billing/statements/",
     "tests/ledgerd/carrier/settlement/",
     "tests/ledgerd/cli/",
-    "tests/ledgerd/node/calls/service/",
+    "tests/ledgerd/call_verification/service/",
     "tests/model/",
 )
 """The directories that take the most time. The quick tier runs one test of each file there."""

@@ -10,11 +10,9 @@ from msgspec.structs import replace
 from ledger.codec import encode
 from ledger.crypto import PrivateKey, hash_of
 from ledger.readable_json import to_readable
-from ledgerd.client.joint_call import CallSignature, JointCall, joint_call_text
-from ledgerd.client.json_structs import protocol_values
-from ledgerd.node.calls.call_keys import CallKeys
-from ledgerd.node.calls.message_encryption import derive_key
-from ledgerd.node.calls.messages import (
+from ledgerd.call_verification.call_keys import CallKeys
+from ledgerd.call_verification.message_encryption import derive_key
+from ledgerd.call_verification.messages import (
     CallAnnouncement,
     CallArrival,
     CallEnd,
@@ -22,7 +20,9 @@ from ledgerd.node.calls.messages import (
     Verdict,
     encode_call_message,
 )
-from ledgerd.node.calls.registrations import make_certificate
+from ledgerd.call_verification.registrations import make_certificate
+from ledgerd.client.joint_call import CallSignature, JointCall, joint_call_text
+from ledgerd.client.json_structs import protocol_values
 from p2p.call_messages import Notice
 from p2p.messages import encode_message
 from p2p.notices import notice_digest

@@ -102,7 +102,7 @@ def parse_party(text: str, field: str) -> str:
     fraction = _DIALLED_FRACTION.fullmatch(text)
     if fraction:
         return fraction[1] + (fraction[2] or fraction[3])
-    # Blanks and points are left to ledgerd.intake.cdr.numbers, because people also write them in numbers.
+    # Blanks and points are left to ledgerd.cdr.numbers, because people also write them in numbers.
     grouped = _GROUPED_BY_MARK.fullmatch(text)
     return grouped[1] + re.sub("[,'\u2019]", "", grouped[2]) if grouped and not _is_extension_list(text) else text
 

@@ -18,6 +18,9 @@ from aiohttp import hdrs, web
 from msgspec.structs import replace
 from prometheus_client.exposition import choose_encoder
 
+from ledgerd.agent.chain_agent import ChainAgent
+from ledgerd.agent.http_api import StatusPages
+from ledgerd.agent.program.agent_call_queries import FIND_PATH, QUERIES, READING_ROLE
 from ledgerd.base.http.access import host_check_middleware
 from ledgerd.base.http.errors import NotFound, Unauthorized
 from ledgerd.base.http.json_responses import json_response, problem_middleware, raw_response
@@ -77,11 +80,8 @@ from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.json_requests import read_query
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ROUTES, add_uploads
 from ledgerd.carrier.upkeep.erasures.service.requests import ERASURE_ROUTES, add_erasure_requests
-from ledgerd.intake.agent.chain_agent import ChainAgent
-from ledgerd.intake.agent.http_api import StatusPages
 from ledgerd.node.api.explorer import page
 from ledgerd.node.api.records.agent_vault_search import find_calls
-from ledgerd.node.programs.agent_call_queries import FIND_PATH, QUERIES, READING_ROLE
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 PAGE_ROUTES: Final = (

@@ -50,10 +50,10 @@ from ledgerd.carrier.service.service_tls import open_peer_tls
 from ledgerd.carrier.upkeep.standby.follower import follow
 from ledgerd.carrier.upkeep.standby.link import TAKE_OVER_ADVICE, WAITING_ADVICE
 from ledgerd.carrier.upkeep.standby.primary import Primary
-from ledgerd.intake.config.options import load_config, parse_address
-from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
+from ledgerd.records.vault.vault import Vault
 from ledgerd.setup.carrier_location import is_standby, is_worker
+from ledgerd.setup.config.options import load_config, parse_address
 from p2p.transport import PATH
 
 STANDBY_POLL_S: Final = 0.1

@@ -16,6 +16,8 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.agent.http_api import Metrics as AgentMetrics
+from ledgerd.backup.books_gap import read_books_gap
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.failed_jobs import FailedJob
 from ledgerd.base.runtime.program_version import program_version
@@ -32,9 +34,7 @@ from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import chain_of_each_partner, takes_other_calls
-from ledgerd.intake.agent.http_api import Metrics as AgentMetrics
 from ledgerd.node.api.context import CONTEXT
-from ledgerd.node.backup.books_gap import read_books_gap
 from ledgerd.node.core.monitoring.node_status import CALL_STUCK_MS
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from p2p.farewells import CHAIN_CLOSED, CHAIN_NOT_RUNNING

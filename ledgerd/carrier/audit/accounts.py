@@ -24,7 +24,7 @@ from ledgerd.carrier.audit.earlier_steps import convert_steps
 from ledgerd.carrier.audit.steps import Closing, Move, Step, TermsVersion
 from ledgerd.carrier.audit.units import date_of
 from ledgerd.carrier.installation.own_chains import JOURNAL_DIRECTORY
-from ledgerd.intake.vault.key_files import derive_key
+from ledgerd.records.vault.key_files import derive_key
 
 if TYPE_CHECKING:
     from _typeshed import SupportsWrite

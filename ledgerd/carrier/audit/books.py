@@ -14,6 +14,7 @@ import msgspec
 
 from ledger.errors import LedgerError, StoreDamaged, StoreError
 from ledger.storage.durable_files import is_present
+from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.findings import Findings
 from ledgerd.carrier.audit.sources import CarrierFiles
@@ -21,7 +22,6 @@ from ledgerd.carrier.audit.steps import Closing
 from ledgerd.carrier.audit.units import Days, format_amount, format_days, format_time
 from ledgerd.carrier.installation.contacts import CompanyDetails, ContactDigest, StoredContact, read_by_name
 from ledgerd.carrier.installation.directory import CONTACTS_FILE
-from ledgerd.node.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 
 EARLIER_BOOKS_FILE: Final = "books.json"
 _RESENT: Final = "Confirmed that the CDRs which the vault had lost were resent"

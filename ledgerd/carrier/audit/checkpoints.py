@@ -33,6 +33,8 @@ from ledger.crypto import tagged_hash
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
+from ledgerd.backup.books_gap import BOOKS_GAP_FILE
+from ledgerd.backup.installation import BOOKS_LOG_FILE, SCHEDULE_FILE
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.books import Books
 from ledgerd.carrier.audit.chains import FinalTransaction
@@ -41,9 +43,7 @@ from ledgerd.carrier.audit.pricing.rates import Schedule
 from ledgerd.carrier.audit.sources import CarrierFiles, read_export_info
 from ledgerd.carrier.audit.steps import Array
 from ledgerd.carrier.audit.units import format_time
-from ledgerd.intake.vault.key_files import derive_key
-from ledgerd.node.backup.books_gap import BOOKS_GAP_FILE
-from ledgerd.node.backup.installation import BOOKS_LOG_FILE, SCHEDULE_FILE
+from ledgerd.records.vault.key_files import derive_key
 
 ANCHOR_KIND: Final = 19
 ANCHORS_SINCE: Final = 4

@@ -24,6 +24,7 @@ from ledgerd.audit.light.client import checkpoint_from_json
 from ledgerd.audit.statements.timestamp_responses import decode_response
 from ledgerd.audit.statements.timestamps import verify_timestamp
 from ledgerd.audit.statements.verify import ARCHIVE_ERRORS, verify_statement
+from ledgerd.backup.installation import BOOKS_LOG_FILE
 from ledgerd.carrier.audit.books import Books
 from ledgerd.carrier.audit.chains import ChainSummary, FinalBlock
 from ledgerd.carrier.audit.checkpoints import Checkpoints
@@ -31,7 +32,6 @@ from ledgerd.carrier.audit.findings import Findings
 from ledgerd.carrier.audit.sources import CarrierFiles
 from ledgerd.carrier.audit.statement_files import StoredStatement
 from ledgerd.carrier.audit.units import format_time
-from ledgerd.node.backup.installation import BOOKS_LOG_FILE
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate

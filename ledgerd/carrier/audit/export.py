@@ -26,6 +26,7 @@ from ledger.storage.durable_files import is_present
 from ledgerd.audit.chain.export import FrameType, export_block, export_finality, make_preamble
 from ledgerd.audit.frames import make_frame
 from ledgerd.audit.unchecked import Unchecked
+from ledgerd.backup.installation import SCHEDULE_FILE
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.audit import audit_files
@@ -52,7 +53,6 @@ from ledgerd.carrier.audit.sources import (
 from ledgerd.carrier.audit.units import ALL_DAYS
 from ledgerd.carrier.audit.workspace import MEMORY_MB, sql_text
 from ledgerd.carrier.installation.own_chains import PARTNER_FILE
-from ledgerd.node.backup.installation import SCHEDULE_FILE
 
 _ACCOUNT_FILES: Final = (
     "[0-9]" * 8,

@@ -17,6 +17,8 @@ import msgspec
 
 from ledger.crypto import is_valid_signature
 from ledger.storage.durable_files import is_regular_file
+from ledgerd.backup.books_gap import BOOKS_GAP_FILE
+from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.carrier.audit.books import EARLIER_BOOKS_FILE
 from ledgerd.carrier.audit.findings import Findings
@@ -28,8 +30,6 @@ from ledgerd.carrier.audit.sources import (
     ExportInfo,
     read_export_info,
 )
-from ledgerd.node.backup.books_gap import BOOKS_GAP_FILE
-from ledgerd.node.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 
 SIGNATURES_FILE: Final = "audit-export.sig"
 BOOKS_FILES: Final = BOOKS_LOG_FILE, BOOKS_HEAD_FILE, BOOKS_GAP_FILE, EARLIER_BOOKS_FILE

@@ -22,7 +22,7 @@ from ledgerd.carrier.audit.pricing.destinations import KeptNumber, read_kept_num
 from ledgerd.carrier.audit.record_rows import ABSENT, ERASED, FORGED, INCOMING, OUTGOING
 from ledgerd.carrier.audit.scope import SHIFT_DAYS, Scope, within_sql
 from ledgerd.carrier.audit.workspace import Workspace
-from ledgerd.intake.cdr.route_marks import mark_route
+from ledgerd.records.partners.route_marks import mark_route
 
 LEG_PLACES: Final = "SELECT tx || '/' || index AS place, key_of(partner, place) AS key FROM book.leg"
 

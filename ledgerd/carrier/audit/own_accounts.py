@@ -37,7 +37,7 @@ from ledgerd.carrier.audit.statement_files import StoredStatement, check_sequenc
 from ledgerd.carrier.audit.sums import check_sums
 from ledgerd.carrier.audit.units import overlaps
 from ledgerd.carrier.audit.workspace import Workspace
-from ledgerd.intake.cdr.account_tags import account_tag
+from ledgerd.records.partners.account_tags import account_tag
 
 _TABLES: Final = frozenset(
     {"about", "leg", "record", "ported", "calendar", "applied", "reread", "closed_day", "dropped_day"}

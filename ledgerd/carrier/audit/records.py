@@ -24,8 +24,8 @@ from ledgerd.carrier.audit.record_rows import RecordRow
 from ledgerd.carrier.audit.references import References
 from ledgerd.carrier.audit.steps import CorrectionKind
 from ledgerd.carrier.audit.workspace import LOADED_ROWS, Workspace
-from ledgerd.intake.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
-from ledgerd.intake.cdr.route_marks import read_mark
+from ledgerd.records.partners.account_tags import ACCOUNT_TAG_BYTES, account_tag
+from ledgerd.records.partners.route_marks import read_mark
 
 _Pair = tuple[RecordRow, ChainRecord]
 

@@ -20,9 +20,9 @@ from ledger.partner_references import (
 from ledger.util.time_units import DAY_MS, MINUTE_MS
 from ledgerd.carrier.audit.chains import LINKED_VERSIONS, ChainRecord
 from ledgerd.carrier.audit.sources import ChainFiles
-from ledgerd.intake.cdr.account_tags import ACCOUNT_TAG_BYTES
-from ledgerd.intake.cdr.day_keys import key_of_day
-from ledgerd.intake.vault.reference_secrets import read_links_file, read_reference_secrets
+from ledgerd.records.partners.account_tags import ACCOUNT_TAG_BYTES
+from ledgerd.records.partners.day_keys import key_of_day
+from ledgerd.records.vault.reference_secrets import read_links_file, read_reference_secrets
 
 _TOKEN_BYTES: Final = 8
 

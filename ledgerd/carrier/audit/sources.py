@@ -19,14 +19,14 @@ from ledger.storage.durable_files import is_present, is_regular_file
 from ledgerd.audit.archive.storage import FolderStorage
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
 from ledgerd.audit.unchecked import Unchecked
+from ledgerd.backup.backup_file import BackupReader
+from ledgerd.backup.files_to_copy import CLOSED_FILE
+from ledgerd.backup.installation import SETTLEMENT_DATABASE
+from ledgerd.backup.whole_backup import restore_whole_backup
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.keys.passphrases import PassphraseError
 from ledgerd.carrier.installation.own_chains import OWN_SUFFIX, account_folders, read_own_partner
-from ledgerd.node.backup.backup_file import BackupReader
-from ledgerd.node.backup.files_to_copy import CLOSED_FILE
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
-from ledgerd.node.backup.whole_backup import restore_whole_backup
 from ledgerd.node.core.store_with_archive import StoreWithArchive
 from ledgerd.setup.carrier_location import SETTINGS_FILE, STANDBY_COPY
 

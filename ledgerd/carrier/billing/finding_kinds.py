@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from ledgerd.carrier.billing.findings import ESTIMATED, UP_TO, Advice
 from ledgerd.carrier.installation.reconciliation import Fix, ItemKind, OpenItem, Size, Worth
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 
 class Trait(Flag):

@@ -13,7 +13,7 @@ from typing import Final
 from ledger.errors import config_errors
 from ledger.partner_references import ReferenceSecret
 from ledger.storage.durable_files import locked
-from ledgerd.intake.vault.reference_secrets import (
+from ledgerd.records.vault.reference_secrets import (
     decrypt_reference_secrets,
     read_links_file,
     write_reference_secrets,

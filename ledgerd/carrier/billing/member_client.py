@@ -14,8 +14,8 @@ import msgspec
 from ledger.errors import LedgerError, config_errors
 from ledgerd.carrier.billing.link_keys import LinkKeys
 from ledgerd.carrier.installation.reconciliation import OpenItem, Reconciliation
+from ledgerd.governance.governance import TransactionSubmitter
 from ledgerd.remote import ApiFault
-from ledgerd.remote.governance import TransactionSubmitter
 
 
 class MemberClient:

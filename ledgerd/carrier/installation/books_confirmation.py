@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import Final
 
 from ledger.storage.durable_files import disk_errors, sync_directory
+from ledgerd.backup.books_gap import BOOKS_GAP_FILE, BooksGap, read_books_gap
 from ledgerd.base.runtime.spool_gap import GAP_FILE, read_gap
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.node.backup.books_gap import BOOKS_GAP_FILE, BooksGap, read_books_gap
 
 CONFIRMATION: Final = "Confirmed that the books are complete"
 """Begins the entry in the log. Carrier checkpoints rely on these words."""

@@ -33,9 +33,9 @@ from ledger.storage.durable_files import (
     sync_directory,
     write_all,
 )
+from ledgerd.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.intake.vault.key_files import derive_key
-from ledgerd.node.backup.installation import BOOKS_HEAD_FILE, BOOKS_LOG_FILE
+from ledgerd.records.vault.key_files import derive_key
 
 EntryKind = Literal["record", "period", "conversion", "step", "loss", "activity", "contact"]
 _RESTORE_HINT: Final = f"Restore {BOOKS_LOG_FILE} and {BOOKS_HEAD_FILE} from the same backup"

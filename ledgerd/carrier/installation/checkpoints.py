@@ -19,15 +19,15 @@ from ledger.errors import LedgerError, StoreDamaged
 from ledger.state.anchors import ANCHORS_SINCE, NO_CHECKPOINT, NO_RANGE
 from ledger.state_entries import AnchorEntry, CarrierCheckpoint, LogRange
 from ledger.util.time_units import DAY_MS
+from ledgerd.backup.installation import BOOKS_LOG_FILE
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.carrier.installation.books_confirmation import CONFIRMATION
 from ledgerd.carrier.installation.books_log import BooksLog, LogContents, changed_books
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.node.backup.installation import BOOKS_LOG_FILE
+from ledgerd.governance.decisions import RuleChangeRequest, make_decision, submit_signature
+from ledgerd.governance.governance import POLL_S, TransactionSubmitter
 from ledgerd.remote import Client
-from ledgerd.remote.decisions import RuleChangeRequest, make_decision, submit_signature
-from ledgerd.remote.governance import POLL_S, TransactionSubmitter
 
 NOT_ANCHORED: Final = AnchorEntry(NO_CHECKPOINT, NO_RANGE)
 ADOPTION_WAIT_S: Final = 120.0

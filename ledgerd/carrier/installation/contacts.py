@@ -27,7 +27,7 @@ from ledgerd.carrier.installation.activity import present_actor
 from ledgerd.carrier.installation.books_log import LogContents, LogEntry, make_entry, open_books_log
 from ledgerd.carrier.installation.directory import CONTACTS_FILE, Carrier
 from ledgerd.carrier.installation.mail_server import MAIL_ADDRESS
-from ledgerd.intake.vault.key_files import derive_key
+from ledgerd.records.vault.key_files import derive_key
 
 RECIPIENTS_MAX: Final = 10
 CHANGED_HINT: Final = "Check them on the Company details page, and save them again"

@@ -57,6 +57,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, StoreError
 from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
 from ledger.storage.durable_files import disk_errors, is_present, locked, replace_file, sync_directory
+from ledgerd.backup.installation import SETTLEMENT_DATABASE, TRAFFIC_DATABASE
 from ledgerd.base.runtime.file_owner import give_to_owner
 from ledgerd.base.runtime.keyfile import (
     make_private_directory,
@@ -82,9 +83,6 @@ from ledgerd.carrier.installation.own_chains import (
     read_own_partner,
 )
 from ledgerd.client.tls import pin_certificate
-from ledgerd.intake.config.option_values import convert_table
-from ledgerd.intake.config.options import parse_address, read_toml
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, TRAFFIC_DATABASE
 from ledgerd.setup.carrier_location import (
     HOME_VARIABLE,
     SETTINGS_FILE,
@@ -96,6 +94,8 @@ from ledgerd.setup.carrier_location import (
     is_worker,
     needs_billing_error,
 )
+from ledgerd.setup.config.option_values import convert_table
+from ledgerd.setup.config.options import parse_address, read_toml
 from ledgerd.setup.founding import parse_public_key
 from p2p.addresses import LOOPBACK_OF_WILDCARD
 

@@ -26,9 +26,9 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import disk_errors, read_if_present, read_json_file, sync_directory
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.vault.key_files import derive_key
-from ledgerd.intake.vault.reference_secrets import replace_private_file
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.records.vault.key_files import derive_key
+from ledgerd.records.vault.reference_secrets import replace_private_file
 
 FileKind = Literal["invoice", "calls"]
 CheckState = Literal["provisional", "disputed", "clear", "resolved", "superseded"]

@@ -18,12 +18,12 @@ from typing import Final
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
 from ledger.storage.durable_files import is_present, locked, read_json_file, store_file
+from ledgerd.backup.installation import STANDBY_LINK_FILE
 from ledgerd.base.http.certificates import ServerCertificate, read_certificate
 from ledgerd.base.http.server_tls import context_with
 from ledgerd.base.runtime.keyfile import ReloadableFile, read_small_file, stored_keys
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.connection import connection_to, pin_of_server
-from ledgerd.node.backup.installation import STANDBY_LINK_FILE
 
 SERVER_NAME: Final = "link.ledgerd.invalid"
 

@@ -24,7 +24,7 @@ from ledger.errors import ConfigError, config_errors
 from ledgerd.base.runtime.keyfile import read_small_file
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.client.tls import make_tls_context
-from ledgerd.intake.config.option_values import convert_table
+from ledgerd.setup.config.option_values import convert_table
 
 TIMEOUT_S: Final = 30.0
 CONFIRMATION_TIMEOUT_S: Final = 600.0

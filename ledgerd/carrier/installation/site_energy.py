@@ -14,8 +14,8 @@ from ledger.texts import Setting
 from ledgerd.base.runtime.toml_tables import parse_toml, toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.intake.config.energy_options import energy_in_country, parse_energy_profile
-from ledgerd.levels.meter_readings import replace_keeping_mode
+from ledgerd.governance.levels.meter_readings import replace_keeping_mode
+from ledgerd.setup.config.energy_options import energy_in_country, parse_energy_profile
 
 
 def set_country(carrier: Carrier, country: str, *, where: str | Setting) -> dict[str, Any]:

@@ -20,6 +20,8 @@ from aiohttp import web
 from ledger.errors import LedgerError, StoreError
 from ledger.genesis import chain_id_of
 from ledger.storage.durable_files import is_present
+from ledgerd.agent.building.record_builder import BuilderCopy
+from ledgerd.agent.building.worker_pricing import PricingCopy
 from ledgerd.base.http.access import Tokens
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.clock import now_ms
@@ -54,9 +56,7 @@ from ledgerd.carrier.service.former_chains import FormerChains
 from ledgerd.carrier.service.own_chain import found_own_chain
 from ledgerd.carrier.service.platform import RunningRouter, StartRouter, vault_of
 from ledgerd.carrier.service.service_tls import ServiceTls
-from ledgerd.intake.agent.building.record_builder import BuilderCopy
-from ledgerd.intake.agent.building.worker_pricing import PricingCopy
-from ledgerd.intake.config.options import Address, AgentConfig
+from ledgerd.setup.config.options import Address, AgentConfig
 from p2p.transport import Transport
 
 POLL_S: Final = 1.0

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from ledgerd.agent.call_counts import CallCount
 from ledgerd.carrier.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.mediation.routed_calls.recent_deliveries import RECENT_MS
 from ledgerd.carrier.mediation.router.router import COLLECT_MAX_S
-from ledgerd.intake.agent.call_counts import CallCount
 
 PASSING_MS: Final = RECENT_MS
 """Calls that have been on their way for less than this are taken to have just ended."""

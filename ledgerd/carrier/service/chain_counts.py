@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 
 from ledger.errors import LedgerError
+from ledgerd.agent.call_counts import read_call_counts
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.service.chain_calls import DELIVERY_MS, SYNC_WAIT_S, ChainCalls
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.agent.call_counts import read_call_counts
-from ledgerd.intake.agent.chain_agent import ChainAgent
 from ledgerd.rating.periods import Days
 
 

@@ -24,6 +24,9 @@ from ledger.genesis import Genesis
 from ledger.partner_references import AgreementStarts
 from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.agent import Agent
+from ledgerd.agent.call_counts import CallCount
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.base.http.client_limits import ClientLimits
 from ledgerd.base.http.connection_limits import PortLimits
 from ledgerd.base.http.draining import drain_on_shutdown
@@ -58,26 +61,23 @@ from ledgerd.carrier.service.conversions import Conversions
 from ledgerd.carrier.service.destinations import cover_of_agreements
 from ledgerd.carrier.service.link_key_check import LinkKeyState, check_link_keys
 from ledgerd.carrier.service.local_settlement import local_page_requester, wake_after_final_blocks
-from ledgerd.carrier.service.routed_intake import RoutedPosts
+from ledgerd.carrier.service.routed_posts import RoutedPosts
 from ledgerd.carrier.service.settlement_service import SettlementControl, serve_settlement
 from ledgerd.carrier.service.sole_copy import check_no_block_is_lost
-from ledgerd.intake.agent.agent import Agent
-from ledgerd.intake.agent.call_counts import CallCount
-from ledgerd.intake.agent.chain_agent import ChainAgent
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.cdr.call_ids import SECRET_PURPOSE
-from ledgerd.intake.cdr.partner_references import Partner
-from ledgerd.intake.config.options import Address, AgentConfig, NodeConfig
-from ledgerd.intake.vault.call_destinations import CallDestinations, DestinationQuery
-from ledgerd.intake.vault.key_files import derive_key
-from ledgerd.intake.vault.vault import RoutedRecords, Vault
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, ROUTER
 from ledgerd.node.programs.extensions import Extensions
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, STOP_SECONDS, RunningNode, running_node, serve_app
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.snapshot_start import Stopped
 from ledgerd.node.service.store_rebuild import can_rebuild, rebuild_store
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.records.partners.call_ids import SECRET_PURPOSE
+from ledgerd.records.partners.partner_references import Partner
+from ledgerd.records.vault.call_destinations import CallDestinations, DestinationQuery
+from ledgerd.records.vault.key_files import derive_key
+from ledgerd.records.vault.vault import RoutedRecords, Vault
 from ledgerd.remote.local_client import LocalClient
+from ledgerd.setup.config.options import Address, AgentConfig, NodeConfig
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from p2p.farewells import Farewells
 

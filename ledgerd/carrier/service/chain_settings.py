@@ -21,6 +21,10 @@ from ledger.genesis import chain_id_of
 from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
 from ledger.storage.durable_files import is_present
+from ledgerd.agent.building.record_builder import genesis_rules
+from ledgerd.agent.chain_agent import AgentSettings
+from ledgerd.agent.delivery.node_client import LocalNode
+from ledgerd.agent.program.ledger_agent import MIB, read_join_timeouts
 from ledgerd.base.http.local_api import LocalApi
 from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.carrier.billing.accounts.alert_texts import AlertDelivery
@@ -32,18 +36,19 @@ from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.trunks.trunks_file import read_declared_trunks, read_one_sided_calls, read_trunks
 from ledgerd.carrier.service.settlement_settings import SettleSettings
 from ledgerd.carrier.settlement.statements.shared_accounts import open_accounts
-from ledgerd.intake.agent.building.record_builder import genesis_rules
-from ledgerd.intake.agent.chain_agent import AgentSettings
-from ledgerd.intake.agent.delivery.node_client import LocalNode
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.cdr.energy_profile import EnergyProfile
-from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
-from ledgerd.intake.cdr.platforms.asterisk_rows_of_call import ADAPTER_NAMES as ASTERISK
-from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
-from ledgerd.intake.cdr.trunks.assigned import table_of, trunks_in
-from ledgerd.intake.config.energy_options import parse_energy_profile
-from ledgerd.intake.config.option_values import convert_table
-from ledgerd.intake.config.options import (
+from ledgerd.cdr.platforms.asterisk_rows_of_call import ADAPTER_NAMES as ASTERISK
+from ledgerd.cdr.trunks.assigned import table_of, trunks_in
+from ledgerd.governance.governance import TransactionSubmitter
+from ledgerd.rating.money import format_amount, parse_amount
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.records.energy.energy_profile import EnergyProfile
+from ledgerd.records.partners.partner_references import PartnerReferences, parse_partners
+from ledgerd.records.sensitive_calls import parse_sensitive
+from ledgerd.records.vault.reference_secrets import read_reference_secrets
+from ledgerd.remote import Client
+from ledgerd.setup.config.energy_options import parse_energy_profile
+from ledgerd.setup.config.option_values import convert_table
+from ledgerd.setup.config.options import (
     NO_ENDPOINT,
     OPTIONS,
     AgentConfig,
@@ -55,12 +60,7 @@ from ledgerd.intake.config.options import (
     parse_address,
     read_toml,
 )
-from ledgerd.intake.config.plaintext import check_listeners
-from ledgerd.intake.vault.reference_secrets import read_reference_secrets
-from ledgerd.node.programs.ledger_agent import MIB, read_join_timeouts
-from ledgerd.rating.money import format_amount, parse_amount
-from ledgerd.remote import Client
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.setup.config.plaintext import check_listeners
 
 SETTLEMENT_POLL_S: Final = 10.0
 """How often settlement asks the node without cause. A final block wakes it at once."""

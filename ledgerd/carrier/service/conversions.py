@@ -1,4 +1,4 @@
-"""What the service asks of ``ledgerd.upgrades``, which the command hands to it. Methods block."""
+"""What the service asks of ``ledgerd.carrier.upgrades``, which the command hands to it. Methods block."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
+from ledgerd.agent.call_counts import CallCount
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.statements.account_log import AccountLog
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.mediation.router.own_chain_agent import LeftoverSpool
-from ledgerd.intake.agent.call_counts import CallCount
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from ledger.partner_references import AgreementStarts, ReferenceSecret, secret_at
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.mediation.routed_calls.table import ALWAYS, Cover, Destination
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 
 
 class ChainFacts(NamedTuple):

@@ -15,6 +15,7 @@ from typing import Final, Protocol
 
 from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.storage.durable_files import locked
+from ledgerd.agent.chain_agent import RETAIN_S, ChainAgent
 from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.threads import run_in_thread
@@ -28,10 +29,9 @@ from ledgerd.carrier.service.account_api.page_requests import page_requester
 from ledgerd.carrier.service.chain_runner import ChainHost, ChainRunner
 from ledgerd.carrier.service.chain_settings import settlement_settings
 from ledgerd.carrier.service.own_chain import ensure_own_chain
-from ledgerd.intake.agent.chain_agent import RETAIN_S, ChainAgent
-from ledgerd.intake.config.options import AgentConfig, NodeConfig
 from ledgerd.node.programs.extensions import Extensions
 from ledgerd.node.programs.ledgerd import running_node
+from ledgerd.setup.config.options import AgentConfig, NodeConfig
 
 POLL_S: Final = 0.1
 STEP_INTERVAL_S: Final = 1.0

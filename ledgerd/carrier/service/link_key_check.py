@@ -14,10 +14,10 @@ from ledger.state.agreements import pair_of
 from ledger.state.transition import block_time_ms
 from ledger.state_entries import AgreementEntry
 from ledger.util.time_units import DAY_MS
+from ledgerd.backup.installation import read_restore_time
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
-from ledgerd.node.backup.installation import read_restore_time
 from ledgerd.node.service.node import Node
 
 

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
+from ledgerd.agent.http_api import AgentHttpApi
+from ledgerd.agent.sources.watches import Watch
 from ledgerd.base.runtime.keyfile import Token
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.mediation.duplicates.chain_vaults import ChainVault
@@ -15,11 +17,9 @@ from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.workers.hub import WorkerHub
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import ChainHost
-from ledgerd.intake.agent.http_api import AgentHttpApi
-from ledgerd.intake.agent.inputs.watches import Watch
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.config.options import Address, AgentConfig
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.node.service.vault_maintenance import chain_time_ms
+from ledgerd.setup.config.options import Address, AgentConfig
 
 
 class RunningRouter(NamedTuple):

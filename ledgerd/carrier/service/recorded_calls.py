@@ -16,8 +16,8 @@ from ledgerd.carrier.billing.accounts.follower import AccountFollower
 from ledgerd.carrier.billing.legs.rereading import reread_height
 from ledgerd.carrier.service.chain_calls import DELIVERY_MS, SYNC_WAIT_S
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.vault.vault import RecordPosition
 from ledgerd.node.programs.ledgerd import RunningNode
+from ledgerd.records.vault.vault import RecordPosition
 
 
 def query_calls(follower: AccountFollower, chain: str, query: str, values: Mapping[str, object]) -> list[Any]:

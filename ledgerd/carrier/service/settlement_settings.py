@@ -20,8 +20,8 @@ from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.settlement.jobs.automatic_balances import BalancePeriod
 from ledgerd.carrier.settlement.jobs.matching_follower import MatchingFollower
 from ledgerd.carrier.settlement.statements.shared_accounts import Accounts
-from ledgerd.intake.config.options import Address
 from ledgerd.remote import Client
+from ledgerd.setup.config.options import Address
 
 POLL_INTERVAL_S: Final = 1.0
 """Interval of requests to the node for new blocks, if no events arrive."""

@@ -10,12 +10,12 @@ from typing import Annotated, Final
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.agent.dead_letters.waiting_cdrs import Answers
 from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.cdr.platforms.questions import QUESTIONS
 from ledgerd.cli.agent.dead_letters import SpoolOption, find_intake_spool
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.output import print_line
-from ledgerd.intake.agent.dead_letters.waiting_cdrs import Answers
-from ledgerd.intake.cdr.platforms.questions import QUESTIONS
 
 _BY_ANSWER: Final = {answer: question for question in QUESTIONS.values() for answer in question.answers}
 

@@ -21,8 +21,31 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError, EncodingError
+from ledgerd.agent.discovery.source import CallSource
+from ledgerd.agent.sources.followed_table import USUAL_HISTORY_MS, find_start_day
+from ledgerd.agent.sources.hep_options import parse_hep_settings
+from ledgerd.agent.sources.hep_receiver import sample_calls
+from ledgerd.agent.sources.kafka_messages import MessageReader
+from ledgerd.agent.sources.radius_server import parse_radius_settings, sample_requests
+from ledgerd.base.kafka.clients import read_newest_messages
+from ledgerd.base.kafka.topic_address import parse_topic_address
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.listeners import listen_errors
+from ledgerd.cdr.captures.capture_file import is_capture
+from ledgerd.cdr.databases.address import parse_database_address
+from ledgerd.cdr.files.database_cdrs import preview_database
+from ledgerd.cdr.files.document_reader import (
+    GZIP_MAGIC,
+    check_supports_growing_files,
+    gunzip_reader,
+    read_beginning,
+)
+from ledgerd.cdr.files.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.kamailio.system_log import is_system_log
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.cdr_trial import (
     ConvertedCall,
     RefusedCdr,
@@ -35,30 +58,7 @@ from ledgerd.cli.agent.cdr_trial import (
 from ledgerd.cli.agent.check import UnknownPlatform, choose_adapter
 from ledgerd.cli.agent.file_patterns import choose_patterns
 from ledgerd.cli.common.reading_progress import reading_progress
-from ledgerd.intake.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS
-from ledgerd.intake.agent.discovery.source import CallSource
-from ledgerd.intake.agent.inputs.database_cdrs import preview_database
-from ledgerd.intake.agent.inputs.document_reader import (
-    GZIP_MAGIC,
-    check_supports_growing_files,
-    gunzip_reader,
-    read_beginning,
-)
-from ledgerd.intake.agent.inputs.followed_table import USUAL_HISTORY_MS, find_start_day
-from ledgerd.intake.agent.inputs.hep_options import parse_hep_settings
-from ledgerd.intake.agent.inputs.hep_receiver import sample_calls
-from ledgerd.intake.agent.inputs.kafka_messages import MessageReader
-from ledgerd.intake.agent.inputs.radius_server import parse_radius_settings, sample_requests
-from ledgerd.intake.cdr.captures.capture_file import is_capture
-from ledgerd.intake.cdr.databases.address import parse_database_address
-from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.intake.cdr.platforms.kamailio.system_log import is_system_log
-from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter
-from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.config.options import AgentConfig
-from ledgerd.intake.kafka.clients import read_newest_messages
-from ledgerd.intake.kafka.topic_address import parse_topic_address
+from ledgerd.setup.config.options import AgentConfig
 
 CALLS_MAX: Final = 10
 SAMPLE_DOCUMENTS_MAX: Final = 200

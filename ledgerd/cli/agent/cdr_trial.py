@@ -18,22 +18,22 @@ from ledger.genesis import Parameters
 from ledger.models.quality_rating import method_name
 from ledger.state.validation import Rules
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.building.call_assembly import GROUP_MS, JoinTimeouts, assemble_calls, document_role
+from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
 from ledgerd.base.tables.cell_values import mask_text
-from ledgerd.intake.agent.building.call_assembly import GROUP_MS, JoinTimeouts, assemble_calls, document_role
-from ledgerd.intake.agent.building.pending_documents import DocumentRole, PendingDocument
-from ledgerd.intake.agent.inputs.document_reader import Read, read_documents
-from ledgerd.intake.cdr.builder import CarrierProfile, build_record, private_fields
-from ledgerd.intake.cdr.estimated_quality import values_beyond_registry
-from ledgerd.intake.cdr.platforms import hep_cdrs
-from ledgerd.intake.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument, NonCallRow
-from ledgerd.intake.cdr.platforms.codec_names import find_codecs
-from ledgerd.intake.cdr.platforms.mapping.named_row import NamedRow
-from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, merge_key
-from ledgerd.intake.cdr.platforms.quality.rtpengine_formulas import METHODS as RTPENGINE_METHODS
-from ledgerd.intake.cdr.platforms.questions import QUESTIONS
-from ledgerd.intake.cdr.platforms.row_documents import ROW_ERROR_FIELD
-from ledgerd.intake.cdr.record_checks import EndsInFuture, check_valid
-from ledgerd.intake.cdr.record_quality import LEFT_OUT_PREFIX
+from ledgerd.cdr.files.document_reader import Read, read_documents
+from ledgerd.cdr.platforms import hep_cdrs
+from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument, NonCallRow
+from ledgerd.cdr.platforms.codec_names import find_codecs
+from ledgerd.cdr.platforms.mapping.named_row import NamedRow
+from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, merge_key
+from ledgerd.cdr.platforms.quality.rtpengine_formulas import METHODS as RTPENGINE_METHODS
+from ledgerd.cdr.platforms.questions import QUESTIONS
+from ledgerd.cdr.platforms.row_documents import ROW_ERROR_FIELD
+from ledgerd.records.builder import CarrierProfile, build_record, private_fields
+from ledgerd.records.estimated_quality import values_beyond_registry
+from ledgerd.records.record_checks import EndsInFuture, check_valid
+from ledgerd.records.record_quality import LEFT_OUT_PREFIX
 
 SALTS: Final = [bytes(32)] * 7
 """Salts for the commitments in tried records. They need not be random, because these records are never published."""

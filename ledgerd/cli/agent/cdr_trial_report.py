@@ -15,19 +15,19 @@ from ledger.cdr import ReleasedBy, StreamRecord
 from ledger.errors import EncodingError, LedgerError
 from ledger.readable_json import to_readable
 from ledgerd.base.tables.cell_values import mask_text
-from ledgerd.cli.agent.cdr_trial import NEEDS_ANSWER, ConvertedCall, FileNote, IncompleteCall, RefusedCdr, TrialResult
-from ledgerd.cli.common.output import escape_unprintable, format_cell, print_line, print_table
-from ledgerd.intake.cdr.platforms.hep_cdrs import UNCERTAIN
-from ledgerd.intake.cdr.platforms.masked_errors import mask_values
-from ledgerd.intake.cdr.platforms.quality.heard_audio import (
+from ledgerd.cdr.platforms.hep_cdrs import UNCERTAIN
+from ledgerd.cdr.platforms.masked_errors import mask_values
+from ledgerd.cdr.platforms.quality.heard_audio import (
     LATE_AUDIO,
     NO_ROUND_TRIP,
     UNEQUAL,
     AudioFault,
     find_audio_fault,
 )
-from ledgerd.intake.cdr.record_quality import LEFT_OUT_PREFIX
-from ledgerd.intake.cdr.redundant_figures import ADVICE, DISAGREE, DisagreementWindow
+from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE, DisagreementWindow
+from ledgerd.cli.agent.cdr_trial import NEEDS_ANSWER, ConvertedCall, FileNote, IncompleteCall, RefusedCdr, TrialResult
+from ledgerd.cli.common.output import escape_unprintable, format_cell, print_line, print_table
+from ledgerd.records.record_quality import LEFT_OUT_PREFIX
 
 KINDS_SHOWN_MAX: Final = 25
 """Maximum number of different problems to print in each section."""

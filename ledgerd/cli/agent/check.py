@@ -20,6 +20,14 @@ from ledger.cdr import Leg, Service
 from ledger.errors import ConfigError, EncodingError, config_errors
 from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, genesis_from_json
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
+from ledgerd.cdr.captures.capture_file import is_capture
+from ledgerd.cdr.files.document_reader import Read, gunzip_reader, read_beginning
+from ledgerd.cdr.files.platform_guess import guess_platforms
+from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.platforms.table_header import find_column_names
 from ledgerd.cli.agent.cdr_trial import (
     ConvertedCall,
     FileNote,
@@ -31,17 +39,9 @@ from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
 from ledgerd.cli.common.former_keys import translate_keys
 from ledgerd.cli.common.output import print_line, read_file
 from ledgerd.cli.common.reading_progress import reading_progress
-from ledgerd.intake.agent.discovery.platform_guess import guess_platforms
-from ledgerd.intake.agent.inputs.document_reader import Read, gunzip_reader, read_beginning
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.cdr.captures.capture_file import is_capture
-from ledgerd.intake.cdr.platforms.base import Adapter
-from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
-from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.platforms.table_header import find_column_names
-from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
-from ledgerd.intake.config.options import AgentConfig, load_agent_config
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.records.sensitive_calls import parse_sensitive
+from ledgerd.setup.config.options import AgentConfig, load_agent_config
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 ROWS_SHOWN: Final = 10

@@ -15,10 +15,10 @@ from urllib.parse import quote
 
 from ledger.errors import ConfigError, config_errors
 from ledger.storage.durable_files import replace_file
+from ledgerd.agent.discovery.source import CallSource
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
-from ledgerd.intake.agent.discovery.source import CallSource
-from ledgerd.intake.cdr.databases.address import parse_database_address
+from ledgerd.cdr.databases.address import parse_database_address
 
 LOCAL_NODE_URL: Final = "http://127.0.0.1:8080"
 DEVELOPMENT_FOLDER: Final = Path("ledgerd-data/dev")

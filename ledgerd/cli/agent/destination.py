@@ -18,8 +18,8 @@ from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import edit_tokens, new_token, read_token, read_tokens, with_included_roles
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.common.plain_node import open_plain_node
-from ledgerd.intake.config.options import AgentConfig, NodeConfig, read_toml
 from ledgerd.setup.carrier_location import NODE_CONFIG_FILE, SERVICE_UNIT, is_in_use
+from ledgerd.setup.config.options import AgentConfig, NodeConfig, read_toml
 from ledgerd.setup.node_directory import NodeDirectory
 
 TOKEN_NAME: Final = "platform"  # noqa: S105 - a name

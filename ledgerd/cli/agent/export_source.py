@@ -14,7 +14,10 @@ from typing import Any
 
 from ledger.errors import ConfigError
 from ledger.texts import Text
+from ledgerd.agent.discovery.source import CallSource
+from ledgerd.agent.sources.watched_files import DONE, FAILED, REASON_SUFFIX
 from ledgerd.base.tables.guesses import Guess, settings_text
+from ledgerd.cdr.platforms.mapping.adapter import EXPORT, export_adapter
 from ledgerd.cli.agent.call_samples import SAMPLE_DOCUMENTS_MAX, CallSample
 from ledgerd.cli.agent.cdr_trial import TrialSettings, convert_documents
 from ledgerd.cli.agent.config_writer import choose_table_name
@@ -23,9 +26,6 @@ from ledgerd.file_checks.exports.questions import open_questions, settled_choice
 from ledgerd.file_checks.exports.worker import to_documents
 from ledgerd.file_checks.verdict.choices import Choices, add_options
 from ledgerd.file_checks.verdict.profiles import Profile, format_profile, read_profile
-from ledgerd.intake.agent.discovery.source import CallSource
-from ledgerd.intake.agent.inputs.watched_files import DONE, FAILED, REASON_SUFFIX
-from ledgerd.intake.cdr.platforms.mapping.adapter import EXPORT, export_adapter
 
 
 def sample_export(

@@ -7,8 +7,8 @@ from datetime import datetime, timezone
 from typing import Final
 from zoneinfo import ZoneInfo, available_timezones
 
+from ledgerd.cdr.platforms.identifier_times import OTHER_ZONE
 from ledgerd.cli.agent.cdr_trial import ConvertedCall
-from ledgerd.intake.cdr.platforms.identifier_times import OTHER_ZONE
 
 FIXED_ZONES: Final = "Etc/GMT"
 

@@ -17,7 +17,6 @@ from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.common.carrier_defaults import open_node_directory
-from ledgerd.intake.config.options import read_toml
 from ledgerd.setup.api_certificate import (
     CERTIFICATE_FILE,
     KEY_FILE,
@@ -26,6 +25,7 @@ from ledgerd.setup.api_certificate import (
     describe_certificate,
 )
 from ledgerd.setup.carrier_location import NODE_CONFIG_FILE, SETTINGS_FILE
+from ledgerd.setup.config.options import read_toml
 
 
 def add_certificate(config: Path | None, home: Path | None, named_hosts: Sequence[str]) -> str:

@@ -12,12 +12,12 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.cli.agent.check import ROWS_SHOWN, convert_and_print, trial_settings
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.output import print_line
-from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
-from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.intake.config.options import AgentConfig
+from ledgerd.setup.config.options import AgentConfig
 
 map_app = command_group("Test a mapping for a custom platform.")
 

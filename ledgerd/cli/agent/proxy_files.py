@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError
-from ledgerd.intake.agent.discovery.dialog_store import add_cleaning, create_dialog_store
-from ledgerd.intake.agent.discovery.source import ProxyFiles
-from ledgerd.intake.agent.inputs.erasure.proxy_dialogs import link_to_dialogs
+from ledgerd.agent.discovery.dialog_store import add_cleaning, create_dialog_store
+from ledgerd.agent.discovery.source import ProxyFiles
+from ledgerd.agent.sources.erasure.proxy_dialogs import link_to_dialogs
 
 SPOOL_DIRECTORY_MODE: Final = 0o2770
 SPOOL_MODE: Final = 0o660

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+from ledgerd.agent.discovery.include_checks import INCLUDE_NAME
+from ledgerd.agent.discovery.source import CallSource, Posting
 from ledgerd.cli.agent.destination import Destination
 from ledgerd.cli.common.output import print_line
-from ledgerd.intake.agent.discovery.include_checks import INCLUDE_NAME
-from ledgerd.intake.agent.discovery.source import CallSource, Posting
 from ledgerd.setup.carrier_location import DEFAULT_NODE_HOME, PACKAGED_HOME
 
 KAMAILIO_PACKAGES: Final = (

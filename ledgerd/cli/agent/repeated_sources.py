@@ -9,7 +9,7 @@ from ledger.errors import ConfigError
 from ledgerd.cli.agent.call_samples import read_last_calls
 from ledgerd.cli.agent.cdr_trial import TrialSettings
 from ledgerd.cli.agent.config_writer import TARGET_OPTIONS
-from ledgerd.intake.config.options import AgentConfig
+from ledgerd.setup.config.options import AgentConfig
 
 Watches = Mapping[str, Mapping[str, Any]]
 

@@ -29,15 +29,15 @@ from ledgerd.cli.common.option_spelling import options_as_given
 from ledgerd.cli.common.options import warn_unused_options
 from ledgerd.cli.common.output import escape_unprintable, print_line
 from ledgerd.cli.common.plain_node import open_plain_node
-from ledgerd.intake.config.options import AgentConfig, load_agent_config, option_origins
 from ledgerd.remote.certificate_errors import explain_certificate_error
 from ledgerd.setup.carrier_location import NODE_TOKEN_FILE, is_in_use
+from ledgerd.setup.config.options import AgentConfig, load_agent_config, option_origins
 
 if TYPE_CHECKING:
-    from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
-    from ledgerd.intake.agent.inputs.file_feed import FeedResult
-    from ledgerd.intake.agent.spool.spool import Spool
-    from ledgerd.intake.cdr.platforms.base import Adapter
+    from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+    from ledgerd.agent.sources.file_feed import FeedResult
+    from ledgerd.agent.spool.spool import Spool
+    from ledgerd.cdr.platforms.base import Adapter
 
 
 @add_config_options(AgentConfig)
@@ -51,8 +51,8 @@ def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
     options = load_agent_config(flags, os.environ, config, rewrite_keys)
     # Before the imports: aiohttp reads the trusted certificates when it is imported.
     set_trusted_ca(str(options.ca_file or ""))
+    from ledgerd.agent.program.ledger_agent import run_agent
     from ledgerd.base.runtime.logs import set_up_logs
-    from ledgerd.node.programs.ledger_agent import run_agent
 
     set_up_logs(options.log_level, options.log_format)
     origins = option_origins(AgentConfig, flags, os.environ, config, translate_keys)
@@ -85,9 +85,9 @@ def feed(
 
     The exit status is 0 if the agent stored every CDR. Otherwise the error reports how many were not stored.
     """
-    from ledgerd.intake.agent.inputs.file_feed import AgentConnection, HttpSink
-    from ledgerd.intake.agent.inputs.file_feed import feed as feed_all
-    from ledgerd.intake.cdr.platforms.registry import Adapters
+    from ledgerd.agent.sources.file_feed import AgentConnection, HttpSink
+    from ledgerd.agent.sources.file_feed import feed as feed_all
+    from ledgerd.cdr.platforms.registry import Adapters
 
     if url and spool:
         raise ConfigError("--url and --spool are mutually exclusive", where="--url")
@@ -125,10 +125,10 @@ def feed(
 
 def _feed_spool(adapter: Adapter, read: Callable[[int], bytes], options: AgentConfig) -> FeedResult:
     """Write CDRs to the spool of a stopped agent. Raises ConfigError if no spool was specified or found."""
-    from ledgerd.intake.agent.inputs.file_feed import SpoolSink
-    from ledgerd.intake.agent.inputs.file_feed import feed as feed_all
-    from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
-    from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
+    from ledgerd.agent.sources.file_feed import SpoolSink
+    from ledgerd.agent.sources.file_feed import feed as feed_all
+    from ledgerd.records.partners.partner_references import PartnerReferences, parse_partners
+    from ledgerd.records.sensitive_calls import parse_sensitive
 
     if options.spool == AgentConfig().spool and not options.spool.exists():
         # A spool created here would keep the records for an agent that nobody starts.
@@ -148,7 +148,7 @@ def _feed_spool(adapter: Adapter, read: Callable[[int], bytes], options: AgentCo
 
 def _report_feed(outcome: FeedResult, url: str) -> None:
     """Print the result of feeding. Raises LedgerError if some CDRs were not stored."""
-    from ledgerd.intake.agent.inputs.file_feed import feed_error
+    from ledgerd.agent.sources.file_feed import feed_error
 
     for fault in outcome.faults:
         print(escape_unprintable(f"refused: {fault}"), file=sys.stderr)  # noqa: T201 - for the person who has the file
@@ -167,8 +167,8 @@ def _report_feed(outcome: FeedResult, url: str) -> None:
 @contextmanager
 def _open_spool(options: AgentConfig) -> Iterator[tuple[Spool, DeadLetterQueue]]:
     """Open the spool of a stopped agent, and its dead letters. Raises StoreLocked if the agent runs, or StoreError."""
-    from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
-    from ledgerd.intake.agent.spool.spool import Spool
+    from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+    from ledgerd.agent.spool.spool import Spool
 
     with ExitStack() as stack:
         stack.enter_context(keep_owner(options.spool))

@@ -9,10 +9,10 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.trunk_lists import CallAddresses
 from ledgerd.cli.agent.cdr_trial import ConvertedCall
 from ledgerd.cli.common.output import print_line
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.trunk_lists import CallAddresses
 from ledgerd.remote import Client
 from ledgerd.setup.node_directory import NodeDirectory
 

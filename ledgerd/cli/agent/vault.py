@@ -18,6 +18,8 @@ import typer
 from ledger.cdr import record_key_of
 from ledger.commitment import PRIVATE_FIELDS, PrivateField, check_field
 from ledger.errors import ConfigError
+from ledgerd.agent.dead_letters.erasure import ErasureTarget, MonthTarget, PartyTarget, RetentionTarget
+from ledgerd.agent.sources.erasure.file_erasure import FileErasure
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_fields, parse_private_fields
 from ledgerd.base.runtime.clock import format_time, now_ms
@@ -26,6 +28,7 @@ from ledgerd.carrier.installation.last_run import PAUSE_MAX_MS, check_date
 from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls
 from ledgerd.carrier.upkeep.erasures.stored_cdrs import StoredCdrs, UnfinishedCalls
 from ledgerd.carrier.upkeep.erasures.subject_records import SubjectRecords
+from ledgerd.cdr.mentions import MentionFinder
 from ledgerd.cli.agent.vault_dead_letters import (
     describe_dead_letters,
     describe_vault_erasure,
@@ -46,15 +49,12 @@ from ledgerd.cli.common.output import (
     write_private_file,
 )
 from ledgerd.client.receipt_file import RECEIPT_BYTES_MAX
-from ledgerd.intake.agent.dead_letters.erasure import ErasureTarget, MonthTarget, PartyTarget, RetentionTarget
-from ledgerd.intake.agent.inputs.erasure.file_erasure import FileErasure
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.vault.dispute_holds import DisputeHold
-from ledgerd.intake.vault.key_files import end_of_month_ms, month_of
-from ledgerd.intake.vault.private_parts import LoggedErasure, PrivateView
-from ledgerd.intake.vault.retention import parse_retention
-from ledgerd.intake.vault.stored_spellings import stored_spellings
-from ledgerd.intake.vault.vault import Vault, VaultRow
+from ledgerd.records.vault.dispute_holds import DisputeHold
+from ledgerd.records.vault.key_files import end_of_month_ms, month_of
+from ledgerd.records.vault.private_parts import LoggedErasure, PrivateView
+from ledgerd.records.vault.retention import parse_retention
+from ledgerd.records.vault.stored_spellings import stored_spellings
+from ledgerd.records.vault.vault import Vault, VaultRow
 
 app = command_group("Show, disclose or delete private fields, or place them on hold. Stop the agent first.")
 

@@ -10,13 +10,13 @@ from dataclasses import asdict
 from pathlib import Path
 
 from ledger.errors import ConfigError
+from ledgerd.agent.dead_letters.erasure import ErasureResult
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.upkeep.erasures.stored_cdrs import MIRRORED_CALLS_HINT, StoredCdrs, UnfinishedCalls
 from ledgerd.cli.agent.vault_options import AgentOptions
 from ledgerd.cli.common.output import print_json, print_line
-from ledgerd.intake.agent.dead_letters.erasure import ErasureResult
-from ledgerd.intake.vault.private_parts import LoggedErasure
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.private_parts import LoggedErasure
+from ledgerd.records.vault.vault import Vault
 
 SPOOL_FORMAT = "ledger-agent spool "
 FORMAT_BYTES_MAX = 100

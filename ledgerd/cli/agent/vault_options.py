@@ -16,10 +16,10 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import is_present
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.base.runtime.keyfile import read_secret
+from ledgerd.cdr.numbers import check_region, normalize_party
 from ledgerd.cli.common.former_keys import translate_keys
-from ledgerd.intake.cdr.numbers import check_region, normalize_party
-from ledgerd.intake.config.options import AgentConfig, load_agent_config
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
+from ledgerd.setup.config.options import AgentConfig, load_agent_config
 
 
 @dataclass(frozen=True)

@@ -16,20 +16,20 @@ from ledger.codec import decode
 from ledger.readable_json import to_readable
 from ledger.state.erasures import ErasureNotes
 from ledger.transaction import Transaction
+from ledgerd.agent.dead_letters.erasure import ErasedDataTarget
+from ledgerd.agent.sources.erasure.file_erasure import FileErasure
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.upkeep.erasures.backup_search import BackupSearch
 from ledgerd.carrier.upkeep.erasures.stored_cdrs import StoredCdrs
 from ledgerd.carrier.upkeep.erasures.subject_records import SubjectRecords
 from ledgerd.carrier.upkeep.erasures.verification import VerificationResult, verify_erasures
+from ledgerd.cdr.mentions import MentionFinder
 from ledgerd.cli.agent.vault_dead_letters import open_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_party
 from ledgerd.cli.common.options import Json, expand_option_classes
 from ledgerd.cli.common.output import print_json, print_line
-from ledgerd.intake.agent.dead_letters.erasure import ErasedDataTarget
-from ledgerd.intake.agent.inputs.erasure.file_erasure import FileErasure
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.vault.erasure_reports import ErasureTransaction
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.erasure_reports import ErasureTransaction
+from ledgerd.records.vault.vault import Vault
 from ledgerd.remote import ApiFault, Client
 
 COMMITMENTS_MAX = 1_000

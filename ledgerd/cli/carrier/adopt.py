@@ -19,8 +19,8 @@ from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.setup.carrier_location import HOME_VARIABLE, home_path, new_home_path, start_command
 
 if TYPE_CHECKING:
-    from ledgerd.upgrades.adoption.adopt import Adoption
-    from ledgerd.upgrades.adoption.old_installation import OldInstallation
+    from ledgerd.carrier.upgrades.adoption.adopt import Adoption
+    from ledgerd.carrier.upgrades.adoption.old_installation import OldInstallation
 
 
 def adopt(
@@ -51,8 +51,8 @@ def adopt(
     Stop the three services first. Their data is copied, and they cannot start again once the copy is complete.
     """
     from ledgerd.base.runtime.logs import set_up_logs
-    from ledgerd.upgrades.adoption.adopt import adopt as move_installation
-    from ledgerd.upgrades.adoption.old_installation import read_installation
+    from ledgerd.carrier.upgrades.adoption.adopt import adopt as move_installation
+    from ledgerd.carrier.upgrades.adoption.old_installation import read_installation
 
     if agent_config and len(agent_config) > 1:
         hint = "Keep the services separate; each agent has the phone numbers of its own calls"

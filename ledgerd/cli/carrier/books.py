@@ -418,9 +418,9 @@ def confirm(
 
     Example: ledgerctl books confirm
     """
+    from ledgerd.backup.books_gap import JOURNAL_ADVICE, read_books_gap
     from ledgerd.carrier.installation.books_confirmation import confirm_books
     from ledgerd.carrier.installation.directory import Carrier
-    from ledgerd.node.backup.books_gap import JOURNAL_ADVICE, read_books_gap
 
     carrier = Carrier.open(home)
     if account:

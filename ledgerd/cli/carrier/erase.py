@@ -100,8 +100,8 @@ def erase(
 
 
 def _erase_from_carrier(carrier: Carrier, request: ErasureRequest) -> ErasureReport:
-    from ledgerd.upgrades.from_1_4.router_tables import convert_stopped_router
-    from ledgerd.upgrades.steps import convert_directory
+    from ledgerd.carrier.upgrades.from_1_4.router_tables import convert_stopped_router
+    from ledgerd.carrier.upgrades.steps import convert_directory
 
     # A service has converted the directory whose lock it holds.
     with keep_owner(carrier.path), suppress(StoreLocked):

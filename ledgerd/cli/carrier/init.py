@@ -23,7 +23,6 @@ from ledgerd.cli.common.passphrase_options import (
     choose_directory_lock,
 )
 from ledgerd.cli.common.site_questions import Country, Region, choose_site
-from ledgerd.intake.config.options import parse_address
 from ledgerd.setup.api_certificate import TLS_HOST_HELP, choose_hosts, describe_certificate
 from ledgerd.setup.carrier_location import (
     HOME_VARIABLE,
@@ -33,6 +32,7 @@ from ledgerd.setup.carrier_location import (
     new_home_path,
     start_command,
 )
+from ledgerd.setup.config.options import parse_address
 from ledgerd.setup.member_file import check_member_name
 
 

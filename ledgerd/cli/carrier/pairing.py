@@ -19,8 +19,8 @@ from ledgerd.base.runtime.keys.token_uri import is_token_uri
 from ledgerd.carrier.installation.directory import Carrier, Chain
 from ledgerd.carrier.installation.invitations.messages import Offer
 from ledgerd.carrier.mediation.trunks.trunks_file import direction_warnings, write_trunks
+from ledgerd.cdr.trunks.assigned import Trunk
 from ledgerd.cli.common.output import escape_unprintable, print_facts
-from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.remote import ApiFault, Client
 
 POLL_INTERVAL_S: Final = 0.5

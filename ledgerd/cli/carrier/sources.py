@@ -16,8 +16,11 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.agent.dead_letters.waiting_cdrs import OpenQuestion
+from ledgerd.agent.sources.source_gaps import SourceGap
 from ledgerd.base.runtime.clock import format_time
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.cdr.platforms.questions import QUESTIONS
 from ledgerd.cli.agent.answer import answer_question
 from ledgerd.cli.common.books_client import connect, post
 from ledgerd.cli.common.carrier_defaults import Home
@@ -25,9 +28,6 @@ from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_json, print_line, print_rows
 from ledgerd.cli.common.plain_node import open_plain_node
-from ledgerd.intake.agent.dead_letters.waiting_cdrs import OpenQuestion
-from ledgerd.intake.agent.inputs.source_gaps import SourceGap
-from ledgerd.intake.cdr.platforms.questions import QUESTIONS
 from ledgerd.remote import Client
 from ledgerd.setup.node_directory import NodeDirectory
 

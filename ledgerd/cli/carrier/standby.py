@@ -11,6 +11,8 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors
+from ledgerd.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.backup.installation import STANDBY_LINK_FILE
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.file_owner import check_owner
 from ledgerd.carrier.installation.directory import Carrier
@@ -20,8 +22,6 @@ from ledgerd.carrier.upkeep.standby.follower import create_standby, locked_stand
 from ledgerd.carrier.upkeep.standby.link import invite_standby, parse_standby_code, remove_standby
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
-from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
-from ledgerd.node.backup.installation import STANDBY_LINK_FILE
 from ledgerd.setup.carrier_location import home_path, is_standby, new_home_path, start_command
 
 standby_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Set up a standby machine, or promote it.")

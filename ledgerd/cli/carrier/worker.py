@@ -12,6 +12,8 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors
+from ledgerd.base.kafka.client_properties import read_client_properties
+from ledgerd.base.kafka.clients import import_aiokafka
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.endpoint import parse_endpoint
@@ -29,8 +31,6 @@ from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_rows
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.worker_findings import examine_worker
-from ledgerd.intake.kafka.client_properties import read_client_properties
-from ledgerd.intake.kafka.clients import import_aiokafka
 from ledgerd.remote import Client
 from ledgerd.setup.carrier_location import home_path, is_worker, new_home_path, start_command
 
@@ -53,8 +53,8 @@ def invite(
 
     Example: ledgerctl worker invite worker-1 --address 10.0.0.5:9090
     """
+    from ledgerd.agent.program.agent_sources import cdr_source_settings
     from ledgerd.carrier.service.chain_settings import read_platform
-    from ledgerd.node.programs.agent_sources import cdr_source_settings
 
     carrier = Carrier.open(home)
     if not (address := address or carrier.settings.endpoint):

@@ -14,8 +14,8 @@ from typing import Annotated, Any
 import typer
 
 from ledgerd.cli.common.options import set_parameters
-from ledgerd.intake.config.option_values import parse_bool
-from ledgerd.intake.config.options import option_fields, option_name
+from ledgerd.setup.config.option_values import parse_bool
+from ledgerd.setup.config.options import option_fields, option_name
 
 ConfigFile = Annotated[
     Path | None, typer.Option("--config", help="Configuration file (TOML); it can set any of these options.")

@@ -23,7 +23,7 @@ _TIME_OF_DAY: Final = re.compile(
 
 def today_in(zone: str = "", setting: str = "timezone") -> int:
     """Return the present day in a time zone, by default UTC. Raises ConfigError, which names ``setting``."""
-    from ledgerd.intake.cdr.platforms.local_times import parse_zone
+    from ledgerd.cdr.platforms.local_times import parse_zone
 
     return (datetime.fromtimestamp(now_ms() // 1000, parse_zone(zone or "UTC", Setting(setting))).date() - EPOCH).days
 

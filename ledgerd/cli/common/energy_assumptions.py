@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from ledgerd.cli.common.output import print_line
-from ledgerd.intake.cdr.energy_defaults import SITE_BASIS, describe_assumptions
-from ledgerd.intake.config.energy_options import parse_energy_profile
+from ledgerd.records.energy.energy_defaults import SITE_BASIS, describe_assumptions
+from ledgerd.setup.config.energy_options import parse_energy_profile
 
 
 def print_assumptions(energy: Mapping[str, Any]) -> None:

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ledgerd.intake.agent.chain_agent import ChainAgent
-    from ledgerd.intake.agent.inputs.document_reader import DocumentChunk, Read
-    from ledgerd.intake.config.options import NodeConfig
-    from ledgerd.intake.vault.vault import Vault
+    from ledgerd.agent.chain_agent import ChainAgent
+    from ledgerd.cdr.files.document_reader import DocumentChunk, Read
     from ledgerd.node.api.settlement_api import SettlementApi
     from ledgerd.node.programs.extensions import Extensions
+    from ledgerd.records.vault.vault import Vault
+    from ledgerd.setup.config.options import NodeConfig
 
 
 def node_extensions(config: NodeConfig) -> Extensions:

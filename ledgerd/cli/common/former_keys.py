@@ -9,13 +9,13 @@ from typing import Any
 
 def rewrite_keys(file: Path, renamed: Mapping[str, str]) -> dict[str, Any]:
     """Convert the file of a starting node or agent."""
-    from ledgerd.upgrades import config_keys
+    from ledgerd.setup.config import config_keys
 
     return config_keys.rewrite_keys(file, renamed)
 
 
 def translate_keys(file: Path, renamed: Mapping[str, str]) -> dict[str, Any]:
     """Read it for any other command, and leave it unchanged."""
-    from ledgerd.upgrades import config_keys
+    from ledgerd.setup.config import config_keys
 
     return config_keys.translate_keys(file, renamed)

@@ -9,11 +9,11 @@ from urllib.parse import urlencode
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.schemas.levels import LevelResult, LevelResults, MonthResults
 from ledgerd.cli.common.output import print_line, print_rows
-from ledgerd.levels.established import Judge, describe_doubt
-from ledgerd.levels.results import allowance_left, describe_adoption, describe_range, format_share, level_in
+from ledgerd.governance.level_terms import CARBON_FIELD
+from ledgerd.governance.levels.established import Judge, describe_doubt
+from ledgerd.governance.levels.results import allowance_left, describe_adoption, describe_range, format_share, level_in
+from ledgerd.governance.service_level import Level, summarise_level, tested_paths
 from ledgerd.remote.api_client import ApiFault, Client
-from ledgerd.remote.level_terms import CARBON_FIELD
-from ledgerd.remote.service_level import Level, summarise_level, tested_paths
 
 
 def print_results(

@@ -9,9 +9,9 @@ from typing import Annotated, Any, NamedTuple
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.intake.config.energy_options import energy_in_country
-from ledgerd.intake.config.option_values import parse_country_code
-from ledgerd.intake.config.options import SITE_COUNTRY_HELP
+from ledgerd.setup.config.energy_options import energy_in_country
+from ledgerd.setup.config.option_values import parse_country_code
+from ledgerd.setup.config.options import SITE_COUNTRY_HELP
 
 Country = Annotated[str, typer.Option("--country", "--site-country", metavar="CODE", help=SITE_COUNTRY_HELP)]
 Region = Annotated[str, typer.Option(metavar="CODE", help="Country of phone numbers in national format, e.g. GB.")]

@@ -18,30 +18,30 @@ import typer
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreFull, config_errors
 from ledger.storage.durable_files import FULL, disk_errors, is_directory, is_present, is_regular_file, sync_directory
 from ledgerd.audit.unchecked import Unchecked, name_unchecked
+from ledgerd.backup.backup import check_backup, restore_single_backup, write_backup
+from ledgerd.backup.backup_file import BackupInfo, BackupReader, has_contents_of
+from ledgerd.backup.books_gap import REMEDY, read_books_gap
+from ledgerd.backup.default_directories import DefaultDirectories, find_default_directories
+from ledgerd.backup.files_to_copy import CLOSED_FILE, DAMAGED_STORE
+from ledgerd.backup.installation import SETTLEMENT_DATABASE, Installation, kind_of
+from ledgerd.backup.progress import ByteCounter, ShowProgress
+from ledgerd.backup.snapshot_restore import restore_snapshot
+from ledgerd.backup.volume_snapshot import VolumeSnapshot
+from ledgerd.backup.whole_backup import FinishedCopy, restore_targets, restore_whole_backup, write_whole_backup
 from ledgerd.base.runtime.clock import format_time, now_ms, parse_time_ms
 from ledgerd.base.runtime.copies.scratch_files import OWN_PREFIX, SHARED_PREFIX, remove_abandoned, scratch_stem
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keys.passphrases import KEYS, PASSPHRASE_REQUIRED, without_prompts
 from ledgerd.base.runtime.keys.protected_files import MARKER, is_governance_key, try_to_unlock
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX, GAP_FILE, read_gap
+from ledgerd.carrier.upgrades.from_1_9.data_note import note_existing_data
 from ledgerd.cli.common.audit_progress import audit_progress
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.passphrase_options import PassphraseFile
 from ledgerd.cli.common.plain_node import open_plain_node
-from ledgerd.node.backup.backup import check_backup, restore_single_backup, write_backup
-from ledgerd.node.backup.backup_file import BackupInfo, BackupReader, has_contents_of
-from ledgerd.node.backup.books_gap import REMEDY, read_books_gap
-from ledgerd.node.backup.default_directories import DefaultDirectories, find_default_directories
-from ledgerd.node.backup.files_to_copy import CLOSED_FILE, DAMAGED_STORE
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, Installation, kind_of
-from ledgerd.node.backup.progress import ByteCounter, ShowProgress
-from ledgerd.node.backup.snapshot_restore import restore_snapshot
-from ledgerd.node.backup.volume_snapshot import VolumeSnapshot
-from ledgerd.node.backup.whole_backup import FinishedCopy, restore_targets, restore_whole_backup, write_whole_backup
 from ledgerd.setup.carrier_location import NODE_CONFIG_FILE, SETTINGS_FILE, STANDBY_COPY, is_initialised, is_standby
 from ledgerd.setup.data_directory import note_path
 from ledgerd.setup.node_directory import NodeDirectory
-from ledgerd.upgrades.from_1_9.data_note import note_existing_data
 
 if TYPE_CHECKING:
     from ledgerd.carrier.installation.directory import Carrier
@@ -220,7 +220,7 @@ def _real_problems(lines: list[str]) -> list[str]:
 
 def _configured_passphrase_file(directories: list[Path]) -> Path | None:
     """Return the ``passphrase_file`` in a node's or agent's configuration, if that file is readable."""
-    from ledgerd.intake.config.options import read_toml
+    from ledgerd.setup.config.options import read_toml
 
     for config in (directory / name for directory in directories for name in ("node.toml", "agent.toml")):
         # The verification reports a damaged configuration.

@@ -82,8 +82,8 @@ class ChainOptions:
 
     def _separate_files(self, path: Path) -> ChainFiles:
         from ledgerd.carrier.upkeep.leaving.closed_chain import AgentFiles, ChainFiles
-        from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
-        from ledgerd.intake.config.options import load_agent_config, load_config
+        from ledgerd.records.partners.partner_references import PartnerReferences, parse_partners
+        from ledgerd.setup.config.options import load_agent_config, load_config
 
         node = load_config({}, {}, path, translate_keys)
         agents = [load_agent_config({}, {}, file, translate_keys) for file in self.agent_config or ()]
@@ -133,11 +133,11 @@ def close(
     Your node will never sign on this chain again. The chain ends once the remaining producers are no quorum.
     To close a billing period, use ledgerctl books close.
     """
+    from ledgerd.backup.files_to_copy import CLOSED_FILE
     from ledgerd.base.runtime.logs import set_up_logs
+    from ledgerd.carrier.upgrades.settlement_database import convert_database
     from ledgerd.carrier.upkeep.leaving.close import close_chain
-    from ledgerd.intake.config.options import NO_ENDPOINT
-    from ledgerd.node.backup.files_to_copy import CLOSED_FILE
-    from ledgerd.upgrades.settlement_database import convert_database
+    from ledgerd.setup.config.options import NO_ENDPOINT
 
     files = at.find_files(is_closed=False)
     is_open = not is_present(files.node.data / CLOSED_FILE)
@@ -220,16 +220,16 @@ def carry_over(
     On a chain of more than two, run it for each partner's successor, with the archives of the members that have closed.
     """
     import ledgerd
+    from ledgerd.backup.files_to_copy import CLOSED_FILE
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.carrier.installation.directory import Carrier
+    from ledgerd.carrier.upgrades.settlement_database import convert_database
     from ledgerd.carrier.upkeep.leaving.carry_over import AccountTransfer
     from ledgerd.carrier.upkeep.leaving.closed_chain import open_closed_chain
     from ledgerd.carrier.upkeep.leaving.final_account import open_final_accounts
     from ledgerd.carrier.upkeep.leaving.lost_quorum import check_chain_has_ended
     from ledgerd.cli.settle.agreement import SettlementOptions
-    from ledgerd.node.backup.files_to_copy import CLOSED_FILE
     from ledgerd.rating.periods import parse_period_days
-    from ledgerd.upgrades.settlement_database import convert_database
 
     files = at.find_files(is_closed=True)
     carrier = Carrier.open(at.home)

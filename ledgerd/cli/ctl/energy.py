@@ -18,7 +18,8 @@ from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import Json, warn_unused_options
 from ledgerd.cli.common.output import print_json, print_line, print_rows
 from ledgerd.cli.ctl.site_energy import country, metered, report
-from ledgerd.intake.cdr.carbon_routing import (
+from ledgerd.governance.levels.energy_sources import BASIS_SCOPES
+from ledgerd.records.energy.carbon_routing import (
     CODEC_DEFAULT,
     DURATION_S_MAX,
     SERVER_MW_MAX,
@@ -28,9 +29,8 @@ from ledgerd.intake.cdr.carbon_routing import (
     payload_octets,
     rank_pops,
 )
-from ledgerd.intake.cdr.energy_defaults import DEVICES, PHONE_FEATURES, phone_power_mw
-from ledgerd.intake.cdr.energy_of_conferences import conference_energy
-from ledgerd.levels.energy_sources import BASIS_SCOPES
+from ledgerd.records.energy.energy_defaults import DEVICES, PHONE_FEATURES, phone_power_mw
+from ledgerd.records.energy.energy_of_conferences import conference_energy
 
 energy_app = command_group("Set your country, report your energy, and compare locations by carbon emissions.")
 for _command in (country, report, metered):

@@ -49,9 +49,9 @@ from ledgerd.cli.ctl.signing import (
     signing_command,
     wait_and_explain,
 )
-from ledgerd.remote.decision_text import describe_keys, describe_proposal
-from ledgerd.remote.governance import TransactionSubmitter, get_from_any, not_final_error, submit_to_any
-from ledgerd.remote.quorum import member_weights, missing_approval_lines
+from ledgerd.governance.decision_text import describe_keys, describe_proposal
+from ledgerd.governance.governance import TransactionSubmitter, get_from_any, not_final_error, submit_to_any
+from ledgerd.governance.quorum import member_weights, missing_approval_lines
 from ledgerd.setup.founding import member_keys, parse_public_key
 from ledgerd.setup.member_file import SUFFIX, MemberFile, names_member_file, read_member_file
 

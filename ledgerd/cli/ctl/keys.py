@@ -28,7 +28,7 @@ from ledgerd.cli.ctl.govern import next_election, parse_key_id
 from ledgerd.cli.ctl.members import list_keys
 from ledgerd.cli.ctl.signing import Change, signing_command
 from ledgerd.cli.verify.auditor_files import read_genesis
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.governance.governance import TransactionSubmitter
 from ledgerd.setup.founding import parse_public_key
 from ledgerd.setup.member_file import SUFFIX, read_member_file
 

@@ -13,7 +13,7 @@ from ledger.errors import ConfigError
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import NodeQueryOptions, escape_path_part, expand_option_classes
 from ledgerd.cli.common.output import print_facts, print_line, print_rows
-from ledgerd.remote.quorum import member_weights
+from ledgerd.governance.quorum import member_weights
 
 if TYPE_CHECKING:
     from ledgerd.base.schemas.governance import OpenVote
@@ -66,7 +66,7 @@ def proposals(node: NodeQueryOptions) -> None:
     Example: ledgerctl proposals --node http://127.0.0.1:7501
     """
     # Imported late: the other commands of this module need no rules.
-    from ledgerd.remote.votes import open_votes
+    from ledgerd.governance.votes import open_votes
 
     answer = node.get("/v1/proposals")
     client = node.client()

@@ -25,9 +25,9 @@ from ledger.models.quality_rating import (
     rate_call_quality,
 )
 from ledger.models.tables import CODECS, Codec
+from ledgerd.cdr.platforms.quality.codec_values import UNCONCEALED_BPL_MILLI, VALUES, CodecValues, find_values
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_json, print_line, print_rows
-from ledgerd.intake.cdr.platforms.quality.codec_values import UNCONCEALED_BPL_MILLI, VALUES, CodecValues, find_values
 
 CODEC_ALIASES: Final = {
     "g711": "PCMU",

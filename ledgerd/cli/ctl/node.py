@@ -14,6 +14,8 @@ import typer
 
 from ledger.errors import ConfigError, config_errors
 from ledger.genesis import GENESIS_BYTES_MAX, chain_id_of, genesis_from_json
+from ledgerd.backup.installation import has_no_peer, kind_of
+from ledgerd.backup.store_reset import reset_store
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keys.passphrases import GOVERNANCE, KEYS
 from ledgerd.base.runtime.keys.protected_files import choose_lock, find_marker, is_encrypted_file, lock_for
@@ -31,9 +33,6 @@ from ledgerd.cli.common.passphrase_options import (
 )
 from ledgerd.cli.common.site_questions import Country, Region, choose_site
 from ledgerd.cli.ctl.genesis import print_genesis
-from ledgerd.intake.config.options import NO_ENDPOINT, parse_address
-from ledgerd.node.backup.installation import has_no_peer, kind_of
-from ledgerd.node.backup.store_reset import reset_store
 from ledgerd.setup.api_certificate import KEY_FILE, TLS_HOST_HELP, choose_hosts, describe_certificate
 from ledgerd.setup.carrier_location import (
     DEFAULT_NODE_HOME,
@@ -42,6 +41,7 @@ from ledgerd.setup.carrier_location import (
     PACKAGED_NODE_DATA,
     node_home_path,
 )
+from ledgerd.setup.config.options import NO_ENDPOINT, parse_address
 from ledgerd.setup.data_directory import VAULT, has_store, lacks_vault, permit_creation
 from ledgerd.setup.member_file import SUFFIX, MemberFile, check_member_name
 from ledgerd.setup.node_creation import NodeSettings, check_new_node, create_node

@@ -24,13 +24,13 @@ from ledger.number_entries import PREFIX_DIGITS_MAX
 from ledger.readable_json import to_readable
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.http.access import LOOPBACK_HOSTS
+from ledgerd.call_verification.numbers import digits_of
+from ledgerd.call_verification.registrations import NumberCertificate, make_certificate
+from ledgerd.call_verification.revoked_certificates import FILE_BYTES_MAX, Revocation, read_revocations
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Nodes
 from ledgerd.cli.common.output import print_json, print_line
 from ledgerd.cli.ctl.signing import GenesisFile, MemberName, SubmitKeyFile, SubmitKeyOptions, open_signer
-from ledgerd.node.calls.numbers import digits_of
-from ledgerd.node.calls.registrations import NumberCertificate, make_certificate
-from ledgerd.node.calls.revoked_certificates import FILE_BYTES_MAX, Revocation, read_revocations
 
 CERTIFICATE_DAYS_MAX: Final = 366
 LINK_PATH: Final = "#/phone/take/"

@@ -11,10 +11,10 @@ from urllib.parse import urlencode
 import typer
 
 from ledger.number_entries import PREFIX_DIGITS_MAX
+from ledgerd.call_verification.prefixes import format_prefix, parse_digits
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import NodeQueryOptions, expand_option_classes
 from ledgerd.cli.common.output import print_rows
-from ledgerd.node.calls.prefixes import format_prefix, parse_digits
 from ledgerd.remote import Client
 
 REASONS: Final = {

@@ -16,14 +16,14 @@ from ledger.readable_json import from_readable
 from ledger.state.numbering import PREFIXES_MAX, AnnouncingChange, Grant, InterconnectionChange, WarningChange
 from ledger.transaction import Kind
 from ledger.util.time_units import DAY_MS
+from ledgerd.call_verification.prefixes import format_prefix, parse_prefix
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.ctl.govern import MemberArgument, validate_payload
 from ledgerd.cli.ctl.number_certificates import certificate, revoke_certificate
 from ledgerd.cli.ctl.number_lists import REASONS, list_numbers, lookup
 from ledgerd.cli.ctl.signing import Change, SubmitKeyOptions, signing_command
-from ledgerd.node.calls.prefixes import format_prefix, parse_prefix
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.governance.governance import TransactionSubmitter
 
 numbers_app = command_group("Show and change which member serves which phone numbers.")
 

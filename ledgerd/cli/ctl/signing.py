@@ -33,14 +33,14 @@ from ledgerd.cli.common.options import (
 )
 from ledgerd.cli.common.output import print_facts, print_json, read_file, write_new_file
 from ledgerd.cli.ctl.halt_check import check_transaction, warn_unchecked
-from ledgerd.remote import Client
-from ledgerd.remote.governance import (
+from ledgerd.governance.governance import (
     ENDED_STATES,
     TransactionProgress,
     TransactionSubmitter,
     not_final_error,
     wait_until_final,
 )
+from ledgerd.remote import Client
 
 VALID_MINUTES: Final = 10
 VALID_MINUTES_MAX: Final = 24 * 60

@@ -74,7 +74,7 @@ class SettlementOptions:
         from ledgerd.base.runtime.keyfile import read_key, read_secret
         from ledgerd.carrier.settlement.statements.shared_accounts import open_accounts
         from ledgerd.cli.common.options import make_clients
-        from ledgerd.remote.governance import TransactionSubmitter, wait_for_last_votes
+        from ledgerd.governance.governance import TransactionSubmitter, wait_for_last_votes
 
         if signs and self.key is None:
             raise ConfigError(

@@ -42,6 +42,7 @@ def compare(
     from contextlib import closing
     from tempfile import TemporaryDirectory
 
+    from ledgerd.cdr.databases.address import is_database_address
     from ledgerd.file_checks.calls.report import (
         PAGE_ROWS,
         ComparisonReport,
@@ -49,7 +50,6 @@ def compare(
         write_differences_csv,
     )
     from ledgerd.file_checks.verdict.report import render_report_html
-    from ledgerd.intake.cdr.databases.address import is_database_address
 
     if not prices:
         idle = {"--price-columns": at.price_columns, "--currency": at.currency, "--holiday": at.holiday}

@@ -18,10 +18,10 @@ from ledgerd.cli.common.day_names import resolve_days, today_in
 from ledgerd.cli.common.report_files import describe_failure, is_stream, with_result, write_report
 
 if TYPE_CHECKING:
+    from ledgerd.cdr.databases.address import DatabaseAddress
     from ledgerd.file_checks.verdict.choices import Choices
     from ledgerd.file_checks.verdict.profiles import Profile
     from ledgerd.file_checks.verdict.report import Report
-    from ledgerd.intake.cdr.databases.address import DatabaseAddress
 
 
 def column_names_option(file: str) -> Any:
@@ -197,7 +197,7 @@ def prepare_call_files(sources: Sequence[str], period: str, folder: Path, option
     Calls of a database or capture are written to a file in ``folder``.
     Raises ConfigError, or EncodingError for a capture that cannot be read.
     """
-    from ledgerd.intake.cdr.databases.address import is_database_address, parse_database_address
+    from ledgerd.cdr.databases.address import is_database_address, parse_database_address
 
     prepared = [
         _export_database(parse_database_address(place, where=option), period, folder, option)

@@ -109,12 +109,12 @@ def run(
     from ledgerd.carrier.billing.accounts.alerts import read_webhook
     from ledgerd.carrier.service.settlement_service import retry_until_answered, run_settle
     from ledgerd.carrier.service.settlement_settings import SettleSettings
+    from ledgerd.carrier.upgrades.settlement_database import convert_database
     from ledgerd.cli.common.options import read_token, warn_unused_options
-    from ledgerd.intake.config.options import parse_address
-    from ledgerd.intake.config.renamed_options import refuse_renamed_variables
     from ledgerd.rating.money import format_amount, parse_amount
     from ledgerd.remote import Client
-    from ledgerd.upgrades.settlement_database import convert_database
+    from ledgerd.setup.config.options import parse_address
+    from ledgerd.setup.config.renamed_options import refuse_renamed_variables
 
     set_up_logs(log_level, log_format)
     refuse_renamed_variables({"let_go": "tolerance"}, "LEDGER_SETTLE_", os.environ)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from aiohttp.web import Application
 
-    from ledgerd.intake.config.options import Address
+    from ledgerd.setup.config.options import Address
 
 TOKEN_CHARACTERS_MIN: Final = 16
 SHUTDOWN_S: Final = 1.0
@@ -56,8 +56,8 @@ def web(
     from ledgerd.base.runtime.keyfile import new_token, read_token
     from ledgerd.base.runtime.logs import set_up_logs
     from ledgerd.file_checks.web.server import create_app
-    from ledgerd.intake.config.options import parse_address
-    from ledgerd.intake.config.plaintext import check_listeners
+    from ledgerd.setup.config.options import parse_address
+    from ledgerd.setup.config.plaintext import check_listeners
 
     set_up_logs("warning", "auto")
     address = parse_address(listen, where="--listen")

@@ -16,7 +16,7 @@ from ledgerd.audit.unchecked import Unchecked
 from ledgerd.cli.verify.auditor_files import read_earlier_states
 from ledgerd.cli.verify.month_reader import MonthReader
 from ledgerd.cli.verify.verify_audit import head_time_ms, run_audit
-from ledgerd.levels.audit_counter import AuditCounter
+from ledgerd.governance.levels.audit_counter import AuditCounter
 
 
 class CheckedChain(NamedTuple):

@@ -143,7 +143,7 @@ def check_kind(target: str, is_kind: Callable[[str], bool], name: str) -> None:
 def _hint_for(begin: bytes) -> str:
     """Return a hint for a file of another kind than expected, by its first bytes."""
     from ledgerd.audit.chain.export import MAGIC
-    from ledgerd.node.backup.backup_file import INFO_NAME
+    from ledgerd.backup.backup_file import INFO_NAME
 
     kinds = {b"{": "receipt", b"ledgerd/": "note", b"ledgerd archive\n": "archive", MAGIC: "chain", b"PAR1": "export"}
     for magic, subcommand in (kinds | {_CLOSING_MAGIC: "archive"}).items():

@@ -25,13 +25,13 @@ from ledgerd.base.schemas.levels import LevelResults, LevelWarning
 from ledgerd.cli.common.level_output import print_level
 from ledgerd.cli.common.output import print_line
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, UNREADABLE
-from ledgerd.levels.audit_counter import AuditCounter
-from ledgerd.levels.counting_loop import Conditions
-from ledgerd.levels.established import NOT_ESTABLISHED, Judge
-from ledgerd.levels.level_history import vote_in
-from ledgerd.levels.results import MonthLevels, describe_result, month_results, only_member
-from ledgerd.levels.tally import month_of
-from ledgerd.remote.service_level import level_of, levels_in
+from ledgerd.governance.levels.audit_counter import AuditCounter
+from ledgerd.governance.levels.counting_loop import Conditions
+from ledgerd.governance.levels.established import NOT_ESTABLISHED, Judge
+from ledgerd.governance.levels.level_history import vote_in
+from ledgerd.governance.levels.results import MonthLevels, describe_result, month_results, only_member
+from ledgerd.governance.levels.tally import month_of
+from ledgerd.governance.service_level import level_of, levels_in
 
 
 def find_written_rules(source: ChainSource, genesis: Genesis, to_height: int | None) -> list[WrittenRule]:

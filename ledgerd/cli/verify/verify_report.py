@@ -25,8 +25,8 @@ from ledgerd.cli.verify.verdict import print_verdict
 if TYPE_CHECKING:
     from ledger.genesis import Genesis
     from ledgerd.base.schemas.levels import MonthResults
-    from ledgerd.levels.audit_counter import AuditCounter
-    from ledgerd.levels.report_file import CheckedReport
+    from ledgerd.governance.levels.audit_counter import AuditCounter
+    from ledgerd.governance.levels.report_file import CheckedReport
 
 
 def report(
@@ -52,9 +52,9 @@ def report(
     """
     from ledgerd.cli.common.level_output import print_results
     from ledgerd.client.default_tokens import use_default_tokens
-    from ledgerd.levels.established import Judge
-    from ledgerd.levels.report_file import FILE_BYTES_MAX, read_report_file, verify_report
-    from ledgerd.levels.report_tables import figures_of
+    from ledgerd.governance.levels.established import Judge
+    from ledgerd.governance.levels.report_file import FILE_BYTES_MAX, read_report_file, verify_report
+    from ledgerd.governance.levels.report_tables import figures_of
 
     try:
         content = read_report_file(read_file(str(file), bytes_max=FILE_BYTES_MAX))
@@ -89,7 +89,7 @@ def report(
 
 
 def _list_verdicts(results: MonthResults, genesis: Genesis) -> str:
-    from ledgerd.levels.established import Judge
+    from ledgerd.governance.levels.established import Judge
 
     judge = Judge.of_month(genesis, results)
     return "".join(f"; {level.name}: {judge.verdict(level, level.members[0])}" for level in results.levels)
@@ -123,9 +123,9 @@ def _recount(checked: CheckedReport, genesis: Genesis, chain: str, archive: str)
     """Audit the chain and count the report's month. Raises InvalidProof if they differ."""
     from ledgerd.audit.chain.raw_blocks import RawBlock
     from ledgerd.cli.verify.counted_chain import audit_and_count
-    from ledgerd.levels.audit_counter import AuditCounter
-    from ledgerd.levels.counting_loop import TRAFFIC, Conditions
-    from ledgerd.levels.results import level_in
+    from ledgerd.governance.levels.audit_counter import AuditCounter
+    from ledgerd.governance.levels.counting_loop import TRAFFIC, Conditions
+    from ledgerd.governance.levels.results import level_in
 
     claimed = checked.report.results
     counted = [TRAFFIC, *(Conditions.of_level(level_in(level)) for level in claimed.levels)]
@@ -168,7 +168,7 @@ def _recount(checked: CheckedReport, genesis: Genesis, chain: str, archive: str)
 
 def _results_so_far(counter: AuditCounter, checked: CheckedReport) -> MonthResults | None:
     """Return the member's results up to the last counted block; None if other levels apply than the report's."""
-    from ledgerd.levels.results import level_in, month_results, only_member
+    from ledgerd.governance.levels.results import level_in, month_results, only_member
 
     claimed = checked.report.results
     member_id = checked.report.member_id

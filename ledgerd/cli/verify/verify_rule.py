@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from ledger.genesis import Genesis
     from ledger.state_entries import WrittenRule
     from ledgerd.base.schemas.governance import MonthlyShare
-    from ledgerd.levels.audit_counter import AuditCounter
-    from ledgerd.remote.decision_changes import ChainRules
+    from ledgerd.governance.decision_changes import ChainRules
+    from ledgerd.governance.levels.audit_counter import AuditCounter
 
 
 class _Subject(NamedTuple):
@@ -90,8 +90,8 @@ def rule(
     from ledgerd.audit.chain.month_blocks import is_month
     from ledgerd.cli.verify.counted_chain import audit_and_count, count_month_only
     from ledgerd.cli.verify.verify_level import judge_level, level_conditions
-    from ledgerd.levels.audit_counter import AuditCounter
-    from ledgerd.levels.counting_loop import TRAFFIC, Conditions
+    from ledgerd.governance.levels.audit_counter import AuditCounter
+    from ledgerd.governance.levels.counting_loop import TRAFFIC, Conditions
 
     age_limit = AgeLimit(max_age)
     is_name = re.fullmatch(r"[a-z0-9][a-z0-9._-]*", condition) is not None
@@ -144,9 +144,9 @@ def _look_up(
 ) -> _Subject:
     """Return the level with a name, else the latest rule, else the condition that is this word. Raises ConfigError."""
     from ledgerd.cli.verify.verify_level import find_written_rules, level_conditions, unknown_name
+    from ledgerd.governance.decision_changes import ChainRules
+    from ledgerd.governance.rule_translation import CONDITIONS
     from ledgerd.remote.api_client import Client
-    from ledgerd.remote.decision_changes import ChainRules
-    from ledgerd.remote.rule_translation import CONDITIONS
 
     stated = None
     if month_only:
@@ -204,7 +204,7 @@ def _check_month_only(target: str, month: str, since: list[str] | None) -> None:
 
 
 def _translate(condition: str) -> str:
-    from ledgerd.remote.rule_translation import translate_rule
+    from ledgerd.governance.rule_translation import translate_rule
 
     try:
         return translate_rule(condition)
@@ -274,7 +274,7 @@ def _name_shares(shares: Iterable[MonthlyShare]) -> str:
 
 def _print_shares(text: str, shares: list[MonthlyShare]) -> None:
     from ledger.rules.written_rule_compiler import parse_rule
-    from ledgerd.remote.rule_words import missing_part_sentences, rule_text
+    from ledgerd.governance.rule_words import missing_part_sentences, rule_text
 
     root = parse_rule(text)
     print_line(f"A call is counted if {rule_text(root)}")

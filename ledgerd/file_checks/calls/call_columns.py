@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ledgerd.base.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names
-from ledgerd.intake.cdr.platforms.table_format import ASTERISK
+from ledgerd.cdr.platforms.table_format import ASTERISK
 
 MATCHING_ROWS_SHARE: Final = 0.8
 """Share of the first rows that must have the format of a platform."""
@@ -36,7 +36,7 @@ _FREESWITCH: Final = _CdrFormat(
 
 def guess_cdr_columns(rows: Sequence[Sequence[str]]) -> tuple[str, ...]:
     """Return the column names if the rows were written by Asterisk or FreeSWITCH, otherwise an empty tuple."""
-    from ledgerd.intake.cdr.platforms.asterisk.adapter import asterisk_column_names
+    from ledgerd.cdr.platforms.asterisk.adapter import asterisk_column_names
 
     for known in (_ASTERISK, _FREESWITCH):
         if rows and sum(_matches_format(row, known) for row in rows) >= MATCHING_ROWS_SHARE * len(rows):

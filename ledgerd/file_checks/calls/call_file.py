@@ -56,6 +56,7 @@ from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import DialPlan, dialled_digits_sql
 from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.base.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql
+from ledgerd.cdr.files.file_summary import CallDoubt
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
@@ -84,7 +85,6 @@ from ledgerd.file_checks.calls.unreadable_columns import (
     refuse_unused_clock,
     unreadable_column_error,
 )
-from ledgerd.intake.agent.inputs.file_summary import CallDoubt
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

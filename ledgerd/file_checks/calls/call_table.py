@@ -32,13 +32,13 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.tables.cell_lookup import NO_VALUE
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, is_mistyped_sql, last_digits_sql
 from ledgerd.base.tables.time_columns import NO_TIME
+from ledgerd.cdr.platforms.questions import MEDIA_TIMEOUT
 from ledgerd.file_checks.calls.call_labels import TIMED_OUT, has_failure_sql, is_answered_sql
 from ledgerd.file_checks.calls.direction_columns import apply_stated_directions, find_direction_columns
 from ledgerd.file_checks.calls.part_columns import PartColumns, find_part_columns
 from ledgerd.file_checks.calls.side_columns import CHANNEL_SUFFIX, trunk_columns, trunks_sql
 from ledgerd.file_checks.calls.unknown_outcomes import outcome_columns
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
-from ledgerd.intake.cdr.platforms.questions import MEDIA_TIMEOUT
 from ledgerd.pairs.tolerances import RINGING_MS_MAX
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ledger.errors import EncodingError
+from ledgerd.cdr.captures.capture_file import is_capture
+from ledgerd.cdr.files.document_reader import gunzip_reader, read_documents, read_up_to
+from ledgerd.cdr.platforms.hep_cdrs import make_hep, read_call
 from ledgerd.file_checks.calls.database_calls import COLUMN_NAMES, ExportedCalls, csv_row
-from ledgerd.intake.agent.inputs.document_reader import gunzip_reader, read_documents, read_up_to
-from ledgerd.intake.cdr.captures.capture_file import is_capture
-from ledgerd.intake.cdr.platforms.hep_cdrs import make_hep, read_call
 
 
 def is_capture_file(path: Path) -> bool:

@@ -18,15 +18,15 @@ from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError, FieldError, LedgerError
 from ledgerd.base.runtime.clock import format_time
-from ledgerd.intake.agent.inputs.database_cdrs import rows_to_documents
-from ledgerd.intake.cdr.channels.counting import count_channels_in_table
-from ledgerd.intake.cdr.databases.address import DatabaseAddress
-from ledgerd.intake.cdr.databases.call_table import CallTable, KeyedRow, TableReader, find_table
-from ledgerd.intake.cdr.databases.session import Session
-from ledgerd.intake.cdr.joining import may_belong_to_call, merge_call, merge_groups
-from ledgerd.intake.cdr.platforms.local_times import parse_zone
-from ledgerd.intake.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
-from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.cdr.channels.counting import count_channels_in_table
+from ledgerd.cdr.databases.address import DatabaseAddress
+from ledgerd.cdr.databases.call_table import CallTable, KeyedRow, TableReader, find_table
+from ledgerd.cdr.databases.session import Session
+from ledgerd.cdr.files.database_cdrs import rows_to_documents
+from ledgerd.cdr.joining import may_belong_to_call, merge_call, merge_groups
+from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
+from ledgerd.cdr.platforms.registry import Adapters
 
 COLUMN_NAMES: Final = ("start", "answer", "caller", "called", "seconds", "status", "call_id")
 TIME_MARGIN: Final = timedelta(days=1)

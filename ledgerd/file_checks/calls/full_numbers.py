@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import Final
 
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX, DialPlan, dialled_digits_sql
+from ledgerd.cdr.trunks.number_formats import VALID, fit_of
 from ledgerd.file_checks.calls.column_contents import Column
 from ledgerd.file_checks.calls.column_roles import have_same_numbers
 from ledgerd.file_checks.calls.numbering import country_of
-from ledgerd.intake.cdr.trunks.number_formats import VALID, fit_of
 
 EXAMPLES_MAX: Final = 200
 COMPLETED_SHARE: Final = 0.5

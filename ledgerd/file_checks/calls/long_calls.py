@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.guesses import Guess
+from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE
 from ledgerd.file_checks.calls.partial_records import PARTIAL_RECORDS, PartialRecords, insert_integers
 from ledgerd.file_checks.verdict.reconciliation import JOINED
-from ledgerd.intake.cdr.platforms.parsed_calls import CUMULATIVE
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -34,7 +34,7 @@ Tests:
 
 - tests/ledgerd/file_checks/calls/test_guesses.py has national numbers and the user's choices.
 - tests/ledgerd/file_checks/calls/test_conventions.py dials from five countries at random.
-- tests/ledgerd/intake/cdr/trunks/test_exported_numbers.py and tests/ledgerd/base/tables/test_whole_numbers.py have
+- tests/ledgerd/cdr/trunks/test_exported_numbers.py and tests/ledgerd/base/tables/test_whole_numbers.py have
   numbers that only seem to have a prefix.
 - tests/ledgerd/carrier/backoffice/imports/test_import_worker.py has the example.
 """

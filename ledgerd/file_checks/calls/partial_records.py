@@ -12,9 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.tables.guesses import Alternative, Guess
-from ledgerd.file_checks.calls.part_columns import COMPLETE, FIRST, LAST, MIDDLE, MORE, NOT_LAST, WHOLE
-from ledgerd.intake.cdr.platforms.parsed_calls import CUMULATIVE, INCREMENTAL
-from ledgerd.intake.cdr.rows.parts import (
+from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, INCREMENTAL
+from ledgerd.cdr.rows.parts import (
     AMBIGUOUS_DURATIONS,
     AMBIGUOUS_REPEAT,
     TIMER_STEP_MS,
@@ -24,6 +23,7 @@ from ledgerd.intake.cdr.rows.parts import (
     find_calls,
     read_parts,
 )
+from ledgerd.file_checks.calls.part_columns import COMPLETE, FIRST, LAST, MIDDLE, MORE, NOT_LAST, WHOLE
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -24,19 +24,19 @@ from ledger.errors import EncodingError, InputError
 from ledgerd.base.runtime.clock import EPOCH
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.table_file import TableFile, open_table
+from ledgerd.cdr.channels.counting import count_channels_in_table
+from ledgerd.cdr.files.document_reader import GZIP_MAGIC, gunzip_reader, read_documents, read_up_to
+from ledgerd.cdr.files.file_summary import CallDoubt
+from ledgerd.cdr.files.platform_guess import guess_platforms
+from ledgerd.cdr.joining import OPEN_GROUPS, merge_groups
+from ledgerd.cdr.platforms.base import Adapter, decode_or_none
+from ledgerd.cdr.platforms.mapping.adapter import EXPORT, MappedAdapter, read_mapping
+from ledgerd.cdr.platforms.mapping.mapped_call import make_mapped_call
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.registry import ADAPTER_FACTORIES
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.verdict.choices import CallFileChoices
-from ledgerd.intake.agent.discovery.platform_guess import guess_platforms
-from ledgerd.intake.agent.inputs.document_reader import GZIP_MAGIC, gunzip_reader, read_documents, read_up_to
-from ledgerd.intake.agent.inputs.file_summary import CallDoubt
-from ledgerd.intake.cdr.channels.counting import count_channels_in_table
-from ledgerd.intake.cdr.joining import OPEN_GROUPS, merge_groups
-from ledgerd.intake.cdr.platforms.base import Adapter, decode_or_none
-from ledgerd.intake.cdr.platforms.mapping.adapter import EXPORT, MappedAdapter, read_mapping
-from ledgerd.intake.cdr.platforms.mapping.mapped_call import make_mapped_call
-from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.platforms.registry import ADAPTER_FACTORIES
 
 BEGIN_BYTES: Final = 256 * 1024
 SAMPLE_LINES: Final = 20

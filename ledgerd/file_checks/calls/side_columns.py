@@ -11,11 +11,11 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.trunks.assigned import direction_of
+from ledgerd.cdr.trunks.call_sides import bare_address
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.column_contents import Column
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.cdr.trunks.assigned import direction_of
-from ledgerd.intake.cdr.trunks.call_sides import bare_address
 
 
 class _Side(NamedTuple):

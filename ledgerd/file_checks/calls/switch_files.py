@@ -18,6 +18,7 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.base.tables.files import extract_texts
 from ledgerd.base.tables.table_file import TableFile, open_table
+from ledgerd.cdr.files.document_reader import gunzip_reader, read_up_to
 from ledgerd.file_checks.calls.call_columns import CALL_COLUMNS
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
 from ledgerd.file_checks.calls.column_roles import RINGING_MS_MAX
@@ -26,7 +27,6 @@ from ledgerd.file_checks.calls.switch_records import RecordConverter
 from ledgerd.file_checks.verdict.choices import SWITCHES, CallFileChoices, Choices
 from ledgerd.file_checks.verdict.layouts import Layout
 from ledgerd.file_checks.verdict.profiles import switch_profile
-from ledgerd.intake.agent.inputs.document_reader import gunzip_reader, read_up_to
 from ledgerd.rating.decks.deck_choices import NONE
 
 BEGIN_BYTES: Final = 128 * 1024

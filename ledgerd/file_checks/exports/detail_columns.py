@@ -14,6 +14,9 @@ from typing import Any, Final, NamedTuple
 from ledgerd.base.tables.cell_values import clean_cell
 from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.duration_columns import UNIT_MS, find_unit_in_name, is_no_value
+from ledgerd.cdr.platforms.asterisk.hangup import SIP_AND_CAUSE
+from ledgerd.cdr.platforms.freeswitch.hangup import CAUSES
+from ledgerd.cdr.platforms.hangup_causes import parse_sip_status
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.call_labels import SIP_CODES_BELOW_400
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE, Column
@@ -29,9 +32,6 @@ from ledgerd.file_checks.exports.quality_columns import (
     parse_scaled,
     positive_numbers,
 )
-from ledgerd.intake.cdr.platforms.asterisk.hangup import SIP_AND_CAUSE
-from ledgerd.intake.cdr.platforms.freeswitch.hangup import CAUSES
-from ledgerd.intake.cdr.platforms.hangup_causes import parse_sip_status
 
 POST_DIAL_MS_MAX: Final = 300_000
 POST_DIAL_S_USUAL_MAX: Final = 30

@@ -58,6 +58,20 @@ from ledger.errors import ConfigError, FieldError
 from ledger.texts import Text
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
+from ledgerd.cdr.files.file_summary import CallDoubt, DoubtSubject, RecordNumbers
+from ledgerd.cdr.platforms.mapping.export_rows import (
+    DETAILS_FIELD,
+    INBOUND_LEG,
+    READING_FIELD,
+    RowDetails,
+    RowReading,
+    make_export_call,
+    row_identity,
+)
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number, make_export_id
+from ledgerd.cdr.trunks.assigned import IMPORTED
+from ledgerd.cdr.trunks.trunk_fields import NUMBER_FIELD
 from ledgerd.file_checks.calls.call_file import COLUMN, CallFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
@@ -83,20 +97,6 @@ from ledgerd.file_checks.exports.time_precision import time_step_ms
 from ledgerd.file_checks.exports.unused_labels import LabelColumn, find_unused_labels, label_guesses
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
-from ledgerd.intake.agent.inputs.file_summary import CallDoubt, DoubtSubject, RecordNumbers
-from ledgerd.intake.cdr.platforms.mapping.export_rows import (
-    DETAILS_FIELD,
-    INBOUND_LEG,
-    READING_FIELD,
-    RowDetails,
-    RowReading,
-    make_export_call,
-    row_identity,
-)
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number, make_export_id
-from ledgerd.intake.cdr.trunks.assigned import IMPORTED
-from ledgerd.intake.cdr.trunks.trunk_fields import NUMBER_FIELD
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

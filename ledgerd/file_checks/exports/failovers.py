@@ -10,10 +10,10 @@ from itertools import chain, groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
+from ledgerd.cdr.rows.attempts import Attempt, find_failed_attempts
 from ledgerd.file_checks.calls.part_columns import last_attempt_sql
 from ledgerd.file_checks.calls.side_columns import columns_by_side, trunks_sql
 from ledgerd.file_checks.calls.talk_sources import other_columns
-from ledgerd.intake.cdr.rows.attempts import Attempt, find_failed_attempts
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -10,10 +10,10 @@ from typing import Final
 
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.cdr.trunks.number_formats import EXIT_CODES, VALID, dial_string, fit_of
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.column_contents import Column
 from ledgerd.file_checks.calls.column_roles import have_same_numbers
-from ledgerd.intake.cdr.trunks.number_formats import EXIT_CODES, VALID, dial_string, fit_of
 
 PREFIX_COLUMN: Final = "tech prefix column"
 PREFIX_CHARACTERS_MIN: Final = 2

@@ -9,7 +9,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.base.tables.column_names import normalize_column_name
-from ledgerd.intake.agent.inputs.file_summary import NumberRun, RecordNumbers
+from ledgerd.cdr.files.file_summary import NumberRun, RecordNumbers
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

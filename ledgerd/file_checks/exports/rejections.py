@@ -15,13 +15,13 @@ import msgspec
 from ledgerd.base.tables.phone_numbers import CALLER_DIGITS
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.base.tables.time_columns import is_empty_time
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.file_checks.calls import call_table
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.column_roles import CALL_TIMES
 from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN
 from ledgerd.file_checks.verdict.reconciliation import UNREADABLE
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.records.partners.call_routes import talk_seconds
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -13,12 +13,12 @@ from typing import Final
 from ledgerd.base.tables.amount_grammar import find_unit_letters
 from ledgerd.base.tables.amounts import detect_decimal_separator, read_amount
 from ledgerd.base.tables.column_names import split_column_name
+from ledgerd.cdr.files.file_summary import StatedRow, StatedSample
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import parse_cdr
 from ledgerd.file_checks.calls.call_file import CallFile
 from ledgerd.file_checks.calls.column_contents import Column
 from ledgerd.file_checks.calls.supplier_charges import has_charges
-from ledgerd.intake.agent.inputs.file_summary import StatedRow, StatedSample
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.call_sides import parse_cdr
 from ledgerd.rating.decks.price_marks import ColumnMarks
 
 PREVIEWED_ROWS_MAX: Final = 20_000

@@ -17,16 +17,16 @@ import msgspec
 from ledger.errors import ConfigError, EncodingError, FieldError
 from ledger.texts import Command, Text
 from ledgerd.base.runtime.process_channel import Channel, ChildProcess
+from ledgerd.cdr.files.document_reader import PIECE_DOCUMENTS, DocumentChunk, Read
+from ledgerd.cdr.files.file_summary import FileSummary
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.file_checks.calls.call_file import NO_CALLS
 from ledgerd.file_checks.exports.export_file import ExportFile, ExportRow
 from ledgerd.file_checks.exports.questions import open_questions
 from ledgerd.file_checks.exports.stated_columns import CHECKED_ROWS_MAX, sampler_for
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.profiles import read_profile
-from ledgerd.intake.agent.inputs.document_reader import PIECE_DOCUMENTS, DocumentChunk, Read
-from ledgerd.intake.agent.inputs.file_summary import FileSummary
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
 
 MEMORY_MIB: Final = 500
 COPY_BYTES: Final = 1 << 20

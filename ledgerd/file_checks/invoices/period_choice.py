@@ -35,10 +35,10 @@ from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.file_checks.invoices.billing_period import Period, StatedPeriod, find_periods, find_zone
 from ledgerd.file_checks.invoices.invoice_table import InvoiceLine
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.intake.cdr.platforms.local_times import parse_zone
 
 PERIOD: Final = "period"
 INVOICE_ZONE: Final = "time zone of the invoice"

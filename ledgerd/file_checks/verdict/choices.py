@@ -15,8 +15,8 @@ from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.base.tables.code_pages import CODE_PAGES
 from ledgerd.base.tables.guesses import OptionValue
+from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.file_checks.verdict.layouts import Layout
-from ledgerd.intake.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices, parse_country
 from ledgerd.rating.periods import parse_holiday, parse_period
 

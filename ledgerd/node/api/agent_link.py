@@ -9,8 +9,8 @@ from ledgerd.base.http.errors import NotConfigured
 from ledgerd.base.runtime.tasks import wait_for_event
 
 if TYPE_CHECKING:
-    from ledgerd.intake.agent.chain_agent import ChainAgent
-    from ledgerd.intake.agent.http_api import AgentHttpApi
+    from ledgerd.agent.chain_agent import ChainAgent
+    from ledgerd.agent.http_api import AgentHttpApi
 
 START_WAIT_S: Final = 10.0
 """How long a request waits for an agent that is starting."""

@@ -9,22 +9,22 @@ from typing import Final
 
 from aiohttp import web
 
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.audit.proofs.final_block import ProofReader
 from ledgerd.audit.transparency_log.signed_notes import LogKey, NoteKey
 from ledgerd.base.http.access import Tokens
 from ledgerd.base.runtime import clock
 from ledgerd.base.runtime.keyfile import Token
-from ledgerd.intake.agent.spool_service import SpoolService
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.agent_link import AgentLink
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.metrics import Metrics
 from ledgerd.node.api.phone_proxy import PhoneProxy
-from ledgerd.node.api.record_intake import RecordStore, RecordSubmitter
+from ledgerd.node.api.record_submitter import RecordStore, RecordSubmitter
 from ledgerd.node.api.settlement_api import AskSettlement, SettlementApi
 from ledgerd.node.api.vault_reader import VaultReader
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.records.vault.vault import Vault
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from ledger.errors import FieldError
 from ledgerd.base.http.routes import text
-from ledgerd.levels.tally import date_of, day_of
+from ledgerd.governance.levels.tally import date_of, day_of
 
 DAYS_MAX: Final = 366
 _DAY_PATTERN: Final = "[0-9]{4}-[0-9]{2}-[0-9]{2}"

@@ -36,12 +36,12 @@ from ledger.errors import (
 )
 from ledger.state.allowance import allowance_uses
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.runtime.scrubber import ScrubStatus
+from ledgerd.call_verification.impairments import Impairment
 from ledgerd.node.api.backend import Backend
-from ledgerd.node.calls.impairments import Impairment
 from ledgerd.node.core.monitoring.node_status import SYNC_STATES, ArchiveStatus, NodeStatus
 from ledgerd.node.core.monitoring.signing_monitor import CLOCK_OFF
 from ledgerd.node.core.monitoring.signing_monitor import STATES as SIGNING_STATES
-from ledgerd.node.core.scrubber import ScrubStatus
 from p2p.links import LinkReport
 from p2p.tcp import BBR
 

@@ -8,9 +8,9 @@ from typing import Final
 from ledger.state.transition import ChainState
 from ledgerd.audit.chain.raw_blocks import read_final_block_range
 from ledgerd.base.http.errors import NotFound, Overloaded
-from ledgerd.levels.level_history import StoredVotes
+from ledgerd.governance.levels.level_history import StoredVotes
+from ledgerd.governance.service_level import Level
 from ledgerd.node.api.backend import Backend
-from ledgerd.remote.service_level import Level
 
 WRITE_WAIT_S: Final = 2.0
 WRITE_POLL_S: Final = 0.005

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from ledgerd.intake.vault.private_parts import PrivateView
-from ledgerd.intake.vault.vault import Vault, VaultRow
+from ledgerd.records.vault.private_parts import PrivateView
+from ledgerd.records.vault.vault import Vault, VaultRow
 
 
 class VaultReader:

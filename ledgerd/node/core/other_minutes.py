@@ -25,7 +25,7 @@ from ledger.state.record_pages import KEY_BYTES, has_key, split_keys
 from ledger.storage.store import Store
 from ledger.transaction import Kind, Transaction
 from ledger.util.time_units import MINUTE_MS
-from ledgerd.intake.cdr.platforms.kamailio.cdr_fields import RINGING_MS_MAX as RESENT_DIFFERENCE_MS_MAX
+from ledgerd.cdr.platforms.kamailio.cdr_fields import RINGING_MS_MAX as RESENT_DIFFERENCE_MS_MAX
 from ledgerd.node.core.key_rows import read_key_rows, read_transaction_ids
 
 RINGING_MS_MAX: Final = 3 * MINUTE_MS

@@ -15,10 +15,10 @@ from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import UnusedFile, WriteBatch
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.scrubber import describe_damage
 from ledgerd.base.runtime.threads import RunBetweenWrites, RunInThread, run_in_thread
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.node.core.peer_fetcher import PeerFetcher
-from ledgerd.node.core.scrubber import describe_damage
 
 CHECK_S: Final = 1.0
 """Interval of checks for new damage."""

@@ -1,1 +1,1 @@
-"""The long-running programs: each reads its options, opens files and ports, runs, and closes everything at its end."""
+"""Starts a node: reads its options, opens its files and ports, and closes everything at its end."""

@@ -14,22 +14,11 @@ from typing import Final
 from aiohttp import web
 
 from ledger.errors import ConfigError
-from ledgerd.base.http.local_api import LOCAL_API
-from ledgerd.base.http.server_tls import ApiTls
-from ledgerd.base.runtime.keyfile import ReloadableFile, read_tokens
-from ledgerd.base.runtime.logs import get_log
-from ledgerd.base.runtime.tasks import cancel_tasks
-from ledgerd.base.runtime.ticks import poll_until
-from ledgerd.intake.agent.chain_agent import AgentSettings, ChainAgent
-from ledgerd.intake.agent.delivery.node_client import LocalNode
-from ledgerd.intake.agent.http_api import AgentHttpApi
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.config.options import Address, NodeConfig
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.api.context import CONTEXT
-from ledgerd.node.api.records.agent_vault_search import find_calls
-from ledgerd.node.programs.agent_sources import ReadExport, cdr_source_settings
-from ledgerd.node.programs.ledger_agent import (
+from ledgerd.agent.chain_agent import AgentSettings, ChainAgent
+from ledgerd.agent.delivery.node_client import LocalNode
+from ledgerd.agent.http_api import AgentHttpApi
+from ledgerd.agent.program.agent_sources import ReadExport, cdr_source_settings
+from ledgerd.agent.program.ledger_agent import (
     MIB,
     check_sources,
     energy_on,
@@ -38,7 +27,18 @@ from ledgerd.node.programs.ledger_agent import (
     read_proxy_tokens,
     running_intake,
 )
+from ledgerd.agent.spool.spool import Spool
+from ledgerd.base.http.local_api import LOCAL_API
+from ledgerd.base.http.server_tls import ApiTls
+from ledgerd.base.runtime.keyfile import ReloadableFile, read_tokens
+from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.runtime.tasks import cancel_tasks
+from ledgerd.base.runtime.ticks import poll_until
+from ledgerd.node.api.context import CONTEXT
+from ledgerd.node.api.records.agent_vault_search import find_calls
 from ledgerd.node.service.node import Node
+from ledgerd.records.vault.vault import Vault
+from ledgerd.setup.config.options import Address, NodeConfig
 
 ADMISSION_POLL_S: Final = 0.2
 

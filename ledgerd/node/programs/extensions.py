@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 from ledgerd.node.api.settlement_api import AskSettlement, SettlementApi
 
 if TYPE_CHECKING:
-    from ledgerd.intake.agent.chain_agent import ChainAgent
-    from ledgerd.intake.vault.vault import Vault
-    from ledgerd.node.programs.agent_sources import ReadExport
+    from ledgerd.agent.chain_agent import ChainAgent
+    from ledgerd.agent.program.agent_sources import ReadExport
+    from ledgerd.records.vault.vault import Vault
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -22,7 +22,6 @@ from ledger.storage.rebuilt_rows import delete_replaced_rows
 from ledger.storage.store import Store
 from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.intake.config.options import NodeConfig
 from ledgerd.node.core.backfill.backfill import Backfill
 from ledgerd.node.core.backfill.goal import (
     had_agreement_at_join,
@@ -32,6 +31,7 @@ from ledgerd.node.core.backfill.goal import (
 )
 from ledgerd.node.core.peer_fetcher import PeerFetcher
 from ledgerd.node.service.node import Node
+from ledgerd.setup.config.options import NodeConfig
 
 FREE_BYTES_MIN: Final = 4 * RESERVE_BYTES
 """Free disk space below which the backfill waits, so that it never makes the node refuse new records."""

@@ -24,14 +24,14 @@ from ledgerd.base.runtime.keys import passphrases
 from ledgerd.base.runtime.listeners import listen_errors
 from ledgerd.base.runtime.logs import run_in_background, set_up_logs
 from ledgerd.base.runtime.python_process import run_main
-from ledgerd.intake.config.options import Address
-from ledgerd.intake.config.reloading import watch_file
+from ledgerd.call_verification.messages import DirectPort
+from ledgerd.call_verification.service.call_options import CallOptions
+from ledgerd.call_verification.service.call_service import CallService
+from ledgerd.call_verification.service.direct_connections import DirectConnections
+from ledgerd.call_verification.service.rpc import LocalObjects, RemoteObjects
 from ledgerd.node.api.calls.call_endpoints import CallEndpoints
-from ledgerd.node.calls.messages import DirectPort
-from ledgerd.node.calls.service.call_options import CallOptions
-from ledgerd.node.calls.service.call_service import CallService
-from ledgerd.node.calls.service.direct_connections import DirectConnections
-from ledgerd.node.calls.service.rpc import LocalObjects, RemoteObjects
+from ledgerd.setup.config.options import Address
+from ledgerd.setup.config.reloading import watch_file
 from p2p.peer_scores import PeerId
 
 SAMPLE_S: Final = 0.01

@@ -20,12 +20,12 @@ from ledgerd.base.runtime.keys.passphrases import known_passphrases
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.process_channel import start_with_socket
 from ledgerd.base.runtime.tasks import wait_for_event
-from ledgerd.intake.config.options import Address, NodeConfig
-from ledgerd.node.calls.service.call_client import UPDATE_S, CallClient
-from ledgerd.node.calls.service.call_options import CallOptions
-from ledgerd.node.calls.service.call_service import CallService
-from ledgerd.node.calls.service.rpc import LocalObjects, RemoteObjects
+from ledgerd.call_verification.service.call_options import CallOptions
+from ledgerd.call_verification.service.call_service import CallService
+from ledgerd.call_verification.service.rpc import LocalObjects, RemoteObjects
+from ledgerd.node.core.call_client import UPDATE_S, CallClient
 from ledgerd.node.service.call_process import CallProcess
+from ledgerd.setup.config.options import Address, NodeConfig
 
 START_S: Final = 60.0
 STOP_S: Final = 5.0

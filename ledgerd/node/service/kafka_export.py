@@ -28,16 +28,16 @@ from ledger.transaction import Transaction
 from ledgerd.audit.proofs.final_block import FinalBlock, ProofReader
 from ledgerd.audit.receipts.block_receipts import make_receipt_template, transactions_of
 from ledgerd.audit.receipts.revealed_fields import RevealedField, parse_private_fields, revealed_to_json
+from ledgerd.base.kafka.topic_address import TopicAddress, parse_topic_address
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.process_channel import ChildProcess
 from ledgerd.base.runtime.threads import run_in_thread
-from ledgerd.intake.config.options import NodeConfig
-from ledgerd.intake.kafka.topic_address import TopicAddress, parse_topic_address
-from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.core.final_blocks import read_final_blocks
 from ledgerd.node.core.monitoring.node_status import KafkaExportStatus
 from ledgerd.node.service.kafka_export_worker import BatchResult, ExportBatch, ExportTarget, ProvenTransaction
 from ledgerd.node.service.node import Node
+from ledgerd.records.vault.vault import Vault
+from ledgerd.setup.config.options import NodeConfig
 
 ROW: Final = KeySpace.META.value + b"handed-on"
 BATCH_RECORDS: Final = 5_000

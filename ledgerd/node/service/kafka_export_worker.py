@@ -22,9 +22,9 @@ from ledger.codec import decode
 from ledger.errors import LedgerError
 from ledger.transaction import Transaction
 from ledgerd.audit.receipts.block_receipts import ReceiptTemplate, make_receipts
+from ledgerd.base.kafka.producer import Producer, ProducerMessage
+from ledgerd.base.kafka.topic_address import TopicAddress
 from ledgerd.base.runtime.process_channel import Channel
-from ledgerd.intake.kafka.producer import Producer, ProducerMessage
-from ledgerd.intake.kafka.topic_address import TopicAddress
 
 NICENESS: Final = 5
 """The niceness of this process, so that the node has priority."""

@@ -13,19 +13,19 @@ from ledger.storage.store import read_if_available
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import make_private_directory
-from ledgerd.intake.config.options import NodeConfig
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.intake.vault.vault_check import check_vault
+from ledgerd.base.runtime.scrubber import SCRUB_ROW, Check, Scrubber
 from ledgerd.node.core.archive_repair import ArchiveRepair
 from ledgerd.node.core.block_archiver import BlockArchiver
 from ledgerd.node.core.peer_fetcher import FetchPeer, PeerFetcher
-from ledgerd.node.core.scrubber import SCRUB_ROW, Check, Scrubber
 from ledgerd.node.core.segment_repair import SegmentRepair
 from ledgerd.node.service.backfill_task import run_backfill
 from ledgerd.node.service.index_rebuild_preparation import watch_index_damage
 from ledgerd.node.service.kafka_export import make_kafka_export
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.store_rebuild import is_rebuild_enabled
+from ledgerd.records.vault.vault import Vault
+from ledgerd.records.vault.vault_check import check_vault
+from ledgerd.setup.config.options import NodeConfig
 
 
 def maintenance_tasks(

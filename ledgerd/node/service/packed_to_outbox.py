@@ -9,11 +9,11 @@ from ledger.cdr import read_records
 from ledger.codec import decode
 from ledger.record_summary import record_keys
 from ledger.transaction import Transaction, tx_id_of
+from ledgerd.agent.delivery.outbox import ACKNOWLEDGED, NO_DOCUMENT, Outbox, SignedTransaction
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.intake.agent.delivery.outbox import ACKNOWLEDGED, NO_DOCUMENT, Outbox, SignedTransaction
-from ledgerd.intake.vault.packed_transactions import DROP_TABLE, read_packed
-from ledgerd.intake.vault.vault import RecordPosition, Vault
 from ledgerd.node.service.node import Node
+from ledgerd.records.vault.packed_transactions import DROP_TABLE, read_packed
+from ledgerd.records.vault.vault import RecordPosition, Vault
 
 UNPLACED_RECORDS_MAX: Final = 1_000_000
 """The most records without a position whose transactions are searched for."""

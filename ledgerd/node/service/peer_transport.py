@@ -10,8 +10,8 @@ from collections.abc import Awaitable
 
 from ledger.errors import PeerError
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.intake.config.options import NodeConfig
 from ledgerd.node.service.node import Node
+from ledgerd.setup.config.options import NodeConfig
 from p2p.call_messages import CallFrame
 from p2p.handshake import UNKNOWN_KEY, AuthenticatedPeer
 from p2p.messages import Message

@@ -25,9 +25,9 @@ from ledgerd.base.http.probes import unready_routes
 from ledgerd.base.http.request_log import log_requests
 from ledgerd.base.http.routes import add_routes
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.node.core.snapshot_join import SnapshotJoin, has_partial_snapshot, is_empty
 from ledgerd.node.service.node import Node, bind_store
+from ledgerd.setup.config.options import Address, NodeConfig
 from p2p.handshake import AuthenticatedPeer
 from p2p.transport import Transport, TransportConfig
 

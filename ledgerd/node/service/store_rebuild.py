@@ -36,11 +36,10 @@ from ledgerd.base.http.routes import add_routes
 from ledgerd.base.runtime.clock import confirmed_ms, now_ms
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.intake.config.options import NodeConfig
+from ledgerd.base.runtime.scrubber import describe_damage
 from ledgerd.node.api.chain.checkpoints import NOTES_ROW
 from ledgerd.node.core.backfill.goal import read_first_height
 from ledgerd.node.core.decisions import DECISIONS_ROW
-from ledgerd.node.core.scrubber import describe_damage
 from ledgerd.node.core.snapshot_join import SnapshotJoin
 from ledgerd.node.service.index_rebuild_preparation import (
     PreservedRows,
@@ -55,6 +54,7 @@ from ledgerd.node.service.kafka_export import ROW as KAFKA_POSITION_ROW
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.peer_transport import make_transport
 from ledgerd.node.service.snapshot_start import Listen, Stopped, fetch_snapshot
+from ledgerd.setup.config.options import NodeConfig
 from p2p.messages import Message, Stored
 from p2p.peer_scores import PeerId
 from p2p.transport import Transport

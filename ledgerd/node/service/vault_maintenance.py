@@ -15,9 +15,9 @@ from ledger.state.transition import block_time_ms
 from ledger.transaction import Kind
 from ledgerd.base.runtime.clock import confirmed_ms, now_ms
 from ledgerd.base.runtime.logs import get_log
-from ledgerd.intake.vault.erasure_reports import REPORT_INTERVAL_S, STATUS_POLL_S, ErasureTransaction, sign_erasures
-from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.service.node import Node
+from ledgerd.records.vault.erasure_reports import REPORT_INTERVAL_S, STATUS_POLL_S, ErasureTransaction, sign_erasures
+from ledgerd.records.vault.vault import Vault
 
 RETAIN_S: Final = 3_600.0
 """Interval of checks for expired months."""

@@ -10,7 +10,7 @@ import msgspec
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.base.tables.code_pages import CODE_PAGES
-from ledgerd.intake.cdr.platforms.local_times import parse_zone
+from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.increments import (
     CallRounding,
     Increment,

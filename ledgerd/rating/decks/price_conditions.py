@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 import msgspec
 
 from ledger.texts import Setting, Text
-from ledgerd.intake.cdr.possible_callers import possible_numbers_pattern
+from ledgerd.cdr.possible_callers import possible_numbers_pattern
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
 from ledgerd.rating.decks.place_names import north_american_places
 from ledgerd.rating.decks.zone_names import describe_zone

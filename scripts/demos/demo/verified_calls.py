@@ -31,7 +31,7 @@ from siplab.transit import Transit
 
 from demos.demo.carriers import Carrier
 from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
-from ledgerd.intake.cdr.partner_references import announcement_id
+from ledgerd.records.partners.partner_references import announcement_id
 from ledgerd.setup.cluster import ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.free_ports import free_ports

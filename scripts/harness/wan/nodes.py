@@ -22,9 +22,9 @@ from harness.namespaces import entered
 from harness.wan.network import Host
 from ledger.genesis import GenesisMember, genesis_to_json
 from ledgerd.base.runtime.keyfile import write_private
-from ledgerd.intake.config.options import Address
 from ledgerd.remote import Client
 from ledgerd.setup.cluster import Cluster, ClusterNode
+from ledgerd.setup.config.options import Address
 
 API_TIMEOUT_S: Final = 30.0
 CONFINED: Final = ("setpriv", "--pdeathsig=KILL", "--bounding-set=-net_admin", "--inh-caps=-net_admin")

@@ -11,7 +11,7 @@ from playwright.async_api import Page, expect
 
 from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, DevNode, change_answers, running_node
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = BROWSER
 

@@ -24,7 +24,7 @@ from ledger.readable_json import to_readable
 from ledger.util.time_units import DAY_MS
 from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, DevNode, running_node
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = BROWSER
 

@@ -14,8 +14,8 @@ from playwright.async_api import expect
 from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, running_node
 from tests.integration.cluster_kit import Feeder, running_cluster
-from tests.ledgerd.levels.rated_calls import post_rated_calls
-from tests.waiting import wait_out_month_end
+from tests.kits.waiting import wait_out_month_end
+from tests.ledgerd.governance.levels.rated_calls import post_rated_calls
 
 pytestmark = BROWSER
 CHECK_NOW = "document.dispatchEvent(new Event('visibilitychange'))"

@@ -14,7 +14,7 @@ from playwright.async_api import expect
 from tests.browser.chain.test_fresh_pages import govern
 from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, running_node
-from tests.waiting import wait_out_month_end, wait_until
+from tests.kits.waiting import wait_out_month_end, wait_until
 
 pytestmark = BROWSER
 DAY_S = 86_400

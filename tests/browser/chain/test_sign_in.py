@@ -11,7 +11,7 @@ from ledgerd.setup.cluster import make_cluster
 from tests.browser.explorer_kit import show, views
 from tests.browser.kit import BROWSER
 from tests.integration.cluster_kit import Feeder, WarmNode, is_final, wall_ms
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = [*BROWSER, pytest.mark.usefixtures("token_for_reading")]
 

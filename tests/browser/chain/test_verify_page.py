@@ -16,7 +16,7 @@ from ledger.genesis import chain_id_of
 from ledgerd.setup.free_ports import free_ports
 from tests.browser.explorer_kit import show
 from tests.browser.kit import BROWSER, close_page
-from tests.tls_kit import write_certificate
+from tests.kits.tls_kit import write_certificate
 
 pytestmark = BROWSER
 

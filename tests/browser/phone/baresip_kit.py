@@ -6,7 +6,7 @@ import asyncio
 import json
 from contextlib import asynccontextmanager
 
-from tests.waiting import until
+from tests.kits.waiting import until
 
 from siplab.phone import base_config  # isort: skip - see proxy_kit
 from siplab.programs import Program, free_udp_port  # isort: skip

@@ -19,8 +19,8 @@ from tests.browser.conftest import PATIENCE_MS
 from tests.browser.phone.baresip_kit import running_softphone
 from tests.browser.test_phone_calls import dial, telephone
 from tests.browser.test_phone_calls import pytestmark as needs_phones
-from tests.processes import children_of
-from tests.waiting import until
+from tests.kits.processes import children_of
+from tests.kits.waiting import until
 
 from demos.demo.phone import ANNA, BEN, make_phone_cluster, phone_carriers  # isort: skip - see proxy_kit
 

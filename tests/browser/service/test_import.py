@@ -12,7 +12,7 @@ from tests.browser.kit import BROWSER
 from tests.integration.carrier.backoffice.imports.sources_kit import list_copies_as_release_1_4
 from tests.integration.service.history_kit import COST, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, until, until_equal
-from tests.service_kit import kamailio_cdr
+from tests.kits.service_kit import kamailio_cdr
 
 pytestmark = BROWSER
 ADDRESSES = {"beta": "192.0.2.1", "gamma": "192.0.2.2"}

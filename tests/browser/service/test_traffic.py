@@ -15,7 +15,7 @@ from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
 from tests.integration.service.test_traffic import ENERGY
 from tests.integration.service.whole_way_kit import Service, speed_up, until_equal
-from tests.ledgerd.intake.cdr.platforms.quality.relayed_calls import relayed_cdr
+from tests.ledgerd.cdr.platforms.quality.relayed_calls import relayed_cdr
 
 pytestmark = BROWSER
 TODAY = datetime.now(UTC).date()

@@ -22,7 +22,7 @@ from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.setup.cluster import ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, wall_ms
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 pytestmark = pytest.mark.xdist_group("cluster")

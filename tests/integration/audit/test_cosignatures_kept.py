@@ -14,7 +14,7 @@ from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, LogKey, par
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import Feeder, WarmNode, is_final, post, wall_ms
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 NAME = "witness.example/w1"

@@ -26,7 +26,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.audit.chain import export
 from ledgerd.audit.chain.month_blocks import MonthBounds
 from ledgerd.audit.chain.raw_blocks import RawBlock, read_raw_block
-from ledgerd.levels import level_history
+from ledgerd.governance.levels import level_history
 from tests.integration.api_node import KEY, MEMBER, ApiNode, make_genesis
 from tests.integration.node.api.api_kit import Api, call_record, serving
 from tests.ledgerd.cli.verify.test_verify import Run, run

@@ -16,10 +16,10 @@ from ledgerd.audit.chain.dask_pool import DaskPool
 from ledgerd.audit.chain.read_ahead import PrecheckBatch
 from tests.integration.audit.test_verify_jobs import command, genesis_file, verdict
 from tests.integration.dask_kit import DaskCluster, dask_cluster, start_scheduler
+from tests.kits.waiting import wait_until
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, H
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
 from tests.ledgerd.audit.tamper import Parts
-from tests.waiting import wait_until
 
 __all__ = ["data_dir", "genesis", "genesis_file", "original", "parts"]
 

@@ -15,11 +15,11 @@ import pytest
 from harness.warm_start import run_program
 
 from ledger.genesis import Genesis, genesis_to_json
+from tests.kits.processes import children_of, is_gone
+from tests.kits.waiting import wait_until
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, H
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
 from tests.ledgerd.audit.tamper import Parts
-from tests.processes import children_of, is_gone
-from tests.waiting import wait_until
 
 __all__ = ["data_dir", "genesis", "original", "parts"]
 

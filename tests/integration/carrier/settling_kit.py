@@ -14,8 +14,8 @@ from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.service.account_api.database_socket import DatabaseRequest, request_database
 from ledgerd.rating.periods import format_day
-from tests.service_kit import kamailio_cdr, serving
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.service_kit import kamailio_cdr, serving
+from tests.kits.waiting import WAIT_S, wait_until
 
 ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}
 TRUNKS = {"alpha": {"beta": {"address": ADDRESSES["beta"]}}, "beta": {"alpha": {"address": ADDRESSES["alpha"]}}}

@@ -20,7 +20,6 @@ from harness.warm_start import run_program, start_speaking, trusted
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.upkeep.standby.link import read_primary_link
-from tests.carrier_kit import CLOCK_VARIABLES, FAST, free_addresses, make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (
     PROGRAMS,
     TODAY,
@@ -33,8 +32,9 @@ from tests.integration.carrier.settling_kit import (
     owed_by_alpha,
 )
 from tests.integration.documented_commands import blocks_of, logical_lines
-from tests.service_kit import Served, serving
-from tests.waiting import WAIT_S
+from tests.kits.carrier_kit import CLOCK_VARIABLES, FAST, free_addresses, make_carrier, make_chain
+from tests.kits.service_kit import Served, serving
+from tests.kits.waiting import WAIT_S
 
 DAY = TODAY - 2
 API = "/chains/beta/v1"

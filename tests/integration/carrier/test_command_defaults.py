@@ -12,7 +12,7 @@ from ledgerd.cli.common.options import LOCAL_URL
 from ledgerd.cli.ledgerctl import app as ledger_settle
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.verify.verify import app as ledger_verify
-from tests.carrier_kit import make_carrier, make_chain
+from tests.kits.carrier_kit import make_carrier, make_chain
 
 
 class Recorder(BaseHTTPRequestHandler):

@@ -20,7 +20,6 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.cli.ctl.doctor import _examine_carrier
 from ledgerd.doctor.findings import Level
 from ledgerd.rating.periods import format_day
-from tests.carrier_kit import FAST, make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (
     TODAY,
     TRUNKS,
@@ -30,6 +29,7 @@ from tests.integration.carrier.settling_kit import (
     cents_from_alpha,
     owed_by_alpha,
 )
+from tests.kits.carrier_kit import FAST, make_carrier, make_chain
 
 FIRST, SECOND = TODAY - 3, TODAY - 2
 OLD, RECENT = [Call(FIRST, 101), Call(FIRST, 12, "beta")], [Call(SECOND, 203), Call(SECOND, 24, "beta")]

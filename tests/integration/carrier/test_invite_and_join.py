@@ -30,10 +30,10 @@ from ledgerd.cli.ledgerctl import app as ledger_settle
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.doctor.service_findings import examine_service
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from tests.carrier_kit import make_carrier
 from tests.integration.documented_commands import blocks_of, logical_lines
-from tests.service_kit import serving
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.carrier_kit import make_carrier
+from tests.kits.service_kit import serving
+from tests.kits.waiting import WAIT_S, wait_until
 
 PROGRAMS = {"ledgerctl": ledgerctl, "ledger-settle": ledger_settle}
 

@@ -13,7 +13,6 @@ import pytest
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.rating.periods import format_day
-from tests.carrier_kit import FAST, make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (
     PROGRAMS,
     TODAY,
@@ -26,7 +25,8 @@ from tests.integration.carrier.settling_kit import (
     owed_by_alpha,
 )
 from tests.integration.privacy.kit import forms, with_zstd_frames
-from tests.waiting import WAIT_S
+from tests.kits.carrier_kit import FAST, make_carrier, make_chain
+from tests.kits.waiting import WAIT_S
 
 FIRST, SECOND, THIRD = range(TODAY - 4, TODAY - 1)
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.carrier_kit import CLOCK_VARIABLES
 from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
-from tests.waiting import wait_until
+from tests.kits.carrier_kit import CLOCK_VARIABLES
+from tests.kits.waiting import wait_until
 
 PAGE = "docs/start/two-carriers.md"
 ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}

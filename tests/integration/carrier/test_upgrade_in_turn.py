@@ -18,7 +18,6 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.directory_format import FORMAT_FILE, FORMAT_VERSION, read_format
 from ledgerd.carrier.upkeep.standby.link import read_primary_link
 from ledgerd.rating.periods import format_day
-from tests.carrier_kit import CLOCK_VARIABLES, free_addresses
 from tests.integration.carrier.settling_kit import (
     ADDRESSES,
     PROGRAMS,
@@ -33,10 +32,11 @@ from tests.integration.carrier.settling_kit import (
     owed_by_alpha,
 )
 from tests.integration.release_kit import warm_programs
-from tests.schema_kit import check_schemas
-from tests.service_kit import Served
-from tests.unpacking import install_release, unpack_commit
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.carrier_kit import CLOCK_VARIABLES, free_addresses
+from tests.kits.schema_kit import check_schemas
+from tests.kits.service_kit import Served
+from tests.kits.unpacking import install_release, unpack_commit
+from tests.kits.waiting import WAIT_S, wait_until
 
 AGREED, SENT_BY_NEW, SENT_BY_OLD, DISPUTED, HELD, BUSY = range(TODAY - 7, TODAY - 1)
 CURRENCIES = dict.fromkeys(("1.9.0", "1.8.0", "1.7.0", "1.6.0", "1.5.0", "1.4.0", "1.1.0"), "EUR") | {"1.2.0": "KWD"}

@@ -24,8 +24,8 @@ from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import HOUR_MS, WarmNode, wall_ms
 from tests.integration.relay_kit import relay_to
-from tests.tls_kit import Pair, write_certificate
-from tests.waiting import wait_until
+from tests.kits.tls_kit import Pair, write_certificate
+from tests.kits.waiting import wait_until
 
 pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]
 

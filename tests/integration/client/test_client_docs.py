@@ -13,7 +13,7 @@ from harness.local_processes import stop_all
 
 from ledgerd.setup.cluster import make_cluster
 from tests.integration.cluster_kit import WarmNode, wall_ms
-from tests.project_files import ROOT
+from tests.kits.project_files import ROOT
 
 pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]
 

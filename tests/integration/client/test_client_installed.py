@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from ledger.genesis import Genesis, genesis_to_json
+from tests.kits.project_files import ROOT, named, tracked_files
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
 from tests.ledgerd.audit.tamper import Parts
-from tests.project_files import ROOT, named, tracked_files
 
 __all__ = ["data_dir", "genesis", "original", "parts"]
 

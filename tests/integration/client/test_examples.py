@@ -19,8 +19,8 @@ import pytest
 from ledgerd import Client
 from tests.integration.development_node import development_node
 from tests.integration.typing_desk import cdr_of
-from tests.project_files import ROOT
-from tests.waiting import wait_until
+from tests.kits.project_files import ROOT
+from tests.kits.waiting import wait_until
 
 pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]
 

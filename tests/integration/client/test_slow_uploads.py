@@ -8,11 +8,11 @@ from contextlib import closing, contextmanager
 
 import pytest
 
+from ledgerd.agent.delivery import node_client
 from ledgerd.client.asyncio_http import AsyncioHttp
 from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import NoAnswer
 from ledgerd.client.node_requests import Request
-from ledgerd.intake.agent.delivery import node_client
 
 TIMEOUT_S = 1.5
 BODY = bytes(400_000)

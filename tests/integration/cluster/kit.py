@@ -14,7 +14,7 @@ from harness.warm_start import start_program
 
 from tests.integration.cluster_kit import Feeder, get, is_final
 from tests.integration.fault_kit import flip
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 FED = 12
 """Transactions of the chain, each of its own size and place."""

@@ -13,8 +13,8 @@ from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster
 from tests.integration.cluster_kit import Feeder, get, is_final, metric, running_cluster, statuses, wall_ms
+from tests.kits.waiting import wait_until
 from tests.ledgerd.audit.chains import Cluster as Producers
-from tests.waiting import wait_until
 
 KILLS = 50
 MISSED_BLOCKS = 1_000

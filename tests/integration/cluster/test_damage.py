@@ -12,7 +12,7 @@ from ledgerd.doctor.gather import gather
 from tests.integration.cluster.kit import damage_tables, feed, health, restart
 from tests.integration.cluster_kit import Feeder, get, is_final, metric, running_cluster
 from tests.integration.fault_kit import assert_clean_log, events, flip
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 def height(node: LocalNode) -> int:

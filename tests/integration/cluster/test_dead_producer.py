@@ -12,7 +12,7 @@ from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster.test_governance import CHANGE_SECONDS, ctl, producers, run, signing, votes
 from tests.integration.cluster_kit import WarmNode, get, wall_ms
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 LIVING = ["alpha", "beta", "gamma", "reserve"]
 PARAMETERS = msgspec.structs.replace(

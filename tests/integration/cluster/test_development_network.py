@@ -11,7 +11,7 @@ import pytest
 
 from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
 from tests.integration.typed_commands import Terminal
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

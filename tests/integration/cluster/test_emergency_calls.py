@@ -12,8 +12,8 @@ from harness.local_processes import LocalNode, stop_all
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import Feeder, WarmNode, get, post, wall_ms
-from tests.ledgerd.intake.agent.agent_kit import cdr
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
+from tests.ledgerd.agent.agent_kit import cdr
 
 BLOCK_RECORDS = 50
 RECORDS = 20

@@ -17,7 +17,7 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import MEMBERS, Feeder, WarmNode, get, is_final, metric, statuses, wall_ms
 from tests.integration.fault_kit import assert_clean_log, events, set_option
 from tests.integration.operations.runbook_kit import commands
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

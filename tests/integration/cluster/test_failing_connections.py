@@ -7,7 +7,7 @@ from aiohttp import web
 from p2p import limits
 from p2p.messages import Announce
 from tests.integration.cluster.test_transport import HIGH, LOW, make, quick
-from tests.waiting import until
+from tests.kits.waiting import until
 
 __all__ = ["make", "quick"]
 

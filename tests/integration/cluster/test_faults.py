@@ -60,7 +60,7 @@ from tests.integration.fault_kit import (
     set_option,
     small_disk,
 )
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.waiting import WAIT_S, wait_until
 
 Net = tuple[Cluster, list[LocalNode]]
 

@@ -20,7 +20,7 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster.kit import signing as signing_state
 from tests.integration.cluster.test_governance import CHANGE_SECONDS, ctl, run, signing, votes
 from tests.integration.cluster_kit import WarmNode, get, metric, wall_ms
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 PARAMETERS = msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=250, epoch_slots=12, heartbeat_slots=1)
 LOCKED_SLOT = 365 * DAY_MS // PARAMETERS.slot_ms

@@ -19,7 +19,7 @@ from ledger.crypto import PrivateKey
 from ledger.transaction import Kind, Transaction
 from ledgerd.remote import Client
 from tests.integration.openapi_check import check_answer
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs" / "operate" / "members.md").read_text()

@@ -15,11 +15,11 @@ import pytest
 from harness.local_processes import LocalNode, stop_all
 from harness.warm_start import run_program
 
-from ledgerd.intake.config.options import Address
 from ledgerd.setup.cluster import Cluster, ClusterNode
+from ledgerd.setup.config.options import Address
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 SLOT_MS = 400

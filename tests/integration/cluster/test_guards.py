@@ -15,7 +15,7 @@ from harness.local_processes import LocalNode
 from tests.integration.cluster.kit import SkewedNode, make_final, signing
 from tests.integration.cluster_kit import Feeder, get, metric, running_cluster
 from tests.integration.fault_kit import assert_clean_log, events
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 SLOT_MS = 500
 EPOCH_SLOTS = 20

@@ -10,7 +10,7 @@ from harness.warm_start import run_program
 from tests.integration.cluster.kit import damage_tables, feed, health, restart
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, metric, running_cluster
 from tests.integration.fault_kit import events
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 def signing(node: LocalNode) -> str | None:

@@ -16,7 +16,7 @@ from ledgerd.cli import ledgerctl
 from ledgerd.remote import ApiFault, Client
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.documented_commands import blocks_of, logical_lines
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.waiting import WAIT_S, wait_until
 
 pytestmark = pytest.mark.usefixtures("token_for_reading")
 

@@ -16,7 +16,7 @@ from p2p.relays import _Route
 from p2p.tunnel import Tunnel
 from tests.integration.cluster.test_transport import HIGH, LOW, MIDDLE, make, quick
 from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses
-from tests.waiting import until, wait_until
+from tests.kits.waiting import until, wait_until
 
 __all__ = ["make", "quick"]
 

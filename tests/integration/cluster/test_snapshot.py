@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 def test_a_node_joins_by_a_snapshot(tmp_path: Path) -> None:

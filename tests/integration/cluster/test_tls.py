@@ -10,8 +10,8 @@ from harness.local_processes import stop_all
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import MEMBERS, Feeder, WarmNode, is_final, wall_ms
-from tests.tls_kit import write_certificate
-from tests.waiting import wait_until
+from tests.kits.tls_kit import write_certificate
+from tests.kits.waiting import wait_until
 
 
 def test_a_cluster_over_tls_makes_records_final(tmp_path: Path) -> None:

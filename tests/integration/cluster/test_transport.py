@@ -38,7 +38,7 @@ from p2p.messages import (
     encode_message,
 )
 from p2p.transport import LEARNED_FAILURES_MAX, PATH, Transport, TransportConfig
-from tests.waiting import WAIT_S, end_serving, until
+from tests.kits.waiting import WAIT_S, end_serving, until
 
 CHAIN = b"\x01" * 32
 NAMES = ("carrier-a", "carrier-b", "carrier-c")

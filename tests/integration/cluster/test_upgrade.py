@@ -25,8 +25,8 @@ from ledgerd.setup.cluster import ClusterNode
 from tests.integration.cluster.kit import is_in_step
 from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses, wall_ms
 from tests.integration.release_kit import WarmRelease, warm_release
-from tests.unpacking import install_release
-from tests.waiting import wait_until
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import wait_until
 
 FIRST = "4fea4c1"
 """The commit whose program founds the chain."""

@@ -25,8 +25,8 @@ from tests.integration.cluster.kit import is_in_step
 from tests.integration.cluster_kit import MEMBERS, is_final
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.release_kit import warm_release
-from tests.unpacking import install_release
-from tests.waiting import wait_until
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import wait_until
 
 CALLER = "+442071838750"
 

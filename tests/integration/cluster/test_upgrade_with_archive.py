@@ -12,8 +12,8 @@ from tests.integration.cluster.old_chain_kit import FILES, archived, audit, make
 from tests.integration.cluster_kit import MEMBERS, get, is_final
 from tests.integration.fault_kit import events
 from tests.integration.release_kit import warm_release
-from tests.unpacking import install_release
-from tests.waiting import wait_until
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import wait_until
 
 
 @pytest.fixture

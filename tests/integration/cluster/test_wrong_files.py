@@ -13,7 +13,7 @@ from ledgerd.doctor.gather import gather
 from tests.integration.cluster_kit import running_cluster
 from tests.integration.documented_commands import blocks_of
 from tests.integration.typed_commands import Terminal
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.waiting import WAIT_S, wait_until
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

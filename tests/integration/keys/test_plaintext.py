@@ -9,15 +9,15 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.call_verification.service.call_options import CallOptions
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.service.chain_settings import check_carrier_listeners
 from ledgerd.cli import ledgerctl
-from ledgerd.intake.config.options import load_agent_config, load_config
-from ledgerd.intake.config.plaintext import PlaintextListener, check_agent_listeners, check_node_listeners
-from ledgerd.node.calls.service.call_options import CallOptions
-from tests.carrier_kit import free_addresses
+from ledgerd.setup.config.options import load_agent_config, load_config
+from ledgerd.setup.config.plaintext import PlaintextListener, check_agent_listeners, check_node_listeners
 from tests.integration.node.recording_kit import RecordingNode
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.carrier_kit import free_addresses
+from tests.kits.waiting import WAIT_S, wait_until
 
 TLS = {"api_tls_certificate": "api.pem", "api_tls_key": "api.key"}
 EXPOSED = "192.0.2.1:8080"

@@ -11,9 +11,9 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.inviter import Inviter
 from ledgerd.carrier.upkeep.standby.follower import try_update
 from ledgerd.cli.verify import verify
-from tests.carrier_kit import FAST, free_addresses
-from tests.passphrase_kit import contents_of, find_secrets, raw_secrets
-from tests.service_kit import kamailio_cdr, serving
+from tests.kits.carrier_kit import FAST, free_addresses
+from tests.kits.passphrase_kit import contents_of, find_secrets, raw_secrets
+from tests.kits.service_kit import kamailio_cdr, serving
 
 DECK = "prefix,rate\n33,0.01\n"
 

@@ -14,9 +14,9 @@ from typer.testing import CliRunner
 from ledgerd.audit.reference.chain import verify_export
 from ledgerd.cli.verify import verify
 from tests.integration.cluster_kit import WarmAgent, get, metric, post, running_cluster, statuses
-from tests.service_kit import kamailio_cdr
-from tests.token_kit import needs_softhsm
-from tests.waiting import wait_until
+from tests.kits.service_kit import kamailio_cdr
+from tests.kits.token_kit import needs_softhsm
+from tests.kits.waiting import wait_until
 
 
 def set_options(file, **options):

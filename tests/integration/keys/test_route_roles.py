@@ -16,7 +16,7 @@ from ledgerd.setup.cluster import make_cluster
 from tests.integration.cluster_kit import WarmNode, wall_ms
 from tests.integration.route_roles import CHAIN_TABLE, INCLUDED, SERVICE_TABLE, expected_status, fill
 from tests.integration.service.whole_way_kit import TwoServices, until
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 
 @pytest.fixture(scope="module")

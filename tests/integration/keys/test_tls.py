@@ -25,13 +25,13 @@ from ledgerd.carrier.upkeep.standby.link import remove_standby
 from ledgerd.cli import ledgerctl
 from ledgerd.client.connection_errors import fetch_certificate
 from ledgerd.setup.cluster import make_cluster
-from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.carrier.upkeep.standby.kit import ledgerctl_output
 from tests.integration.cluster_kit import WarmAgent, WarmNode
 from tests.integration.proxy_kit import MISSING, Proxy
-from tests.service_kit import kamailio_cdr, serving
-from tests.tls_kit import write_certificate
-from tests.waiting import until, wait_until
+from tests.kits.carrier_kit import make_carrier, make_chain
+from tests.kits.service_kit import kamailio_cdr, serving
+from tests.kits.tls_kit import write_certificate
+from tests.kits.waiting import until, wait_until
 
 pytestmark = pytest.mark.usefixtures("token_for_reading")
 

@@ -11,16 +11,16 @@ from contextlib import closing
 import pytest
 
 from ledger.errors import StoreError
+from ledgerd.agent.dead_letter_handler import DeadLetterHandler
+from ledgerd.agent.delivery.delivery import Delivery
+from ledgerd.agent.spool.spool import has_spool
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.doctor.service_findings import examine_service
-from ledgerd.intake.agent.dead_letter_handler import DeadLetterHandler
-from ledgerd.intake.agent.delivery.delivery import Delivery
-from ledgerd.intake.agent.spool.spool import has_spool
 from tests.integration.legs.kit import Call, Carrier, amounts_of, make_calls
 from tests.integration.legs.test_manifests import read_fates
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 FIRST_SEED, _, LAST_SEED = os.environ.get("LEDGERD_HISTORIES", "1-2").partition("-")
 STEPS = 12

@@ -14,12 +14,12 @@ from harness.reference_carrier.traffic import Traffic
 from ledger.codec import decode
 from ledger.errors import StoreError
 from ledger.transaction import Kind, Transaction
+from ledgerd.agent.delivery.delivery import Delivery
+from ledgerd.agent.spool.spool import Spool
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, open_read_only
 from ledgerd.carrier.billing.legs.new_legs import NewLegs
 from ledgerd.carrier.billing.legs.writer import LegWriter
-from ledgerd.intake.agent.delivery.delivery import Delivery
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 from tests.integration.carrier.billing.statements.forgeries import rows_of
 from tests.integration.carrier.billing.statements.kit import get
 from tests.integration.legs.kit import (
@@ -35,9 +35,9 @@ from tests.integration.legs.kit import (
 )
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, speed_up, until, until_equal
-from tests.unpacking import install_release
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import WAIT_S
 from tests.virtual.dates import START
-from tests.waiting import WAIT_S
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ from ledger.errors import StoreError
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.mediation.routed_calls.manifests import ManifestLog
 from ledgerd.carrier.mediation.router.router import Router
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.records.vault.vault import Vault
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls
 from tests.integration.legs.test_legs import read_rows
 from tests.integration.service.virtual_kit import virtual_carrier

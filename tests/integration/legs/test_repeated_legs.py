@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.carrier.billing.legs.duplicates import find_repeats
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
 from tests.integration.carrier.backoffice.imports.sources_kit import list_copies_as_release_1_4
 from tests.integration.legs.kit import ADDRESSES, Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier

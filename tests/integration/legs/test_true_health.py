@@ -13,12 +13,12 @@ from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
 from tests.integration.legs.kit import Carrier, amounts_of, make_calls
 from tests.integration.service.virtual_kit import virtual_carrier
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 CALLS = make_calls(6)
 STAGES = {
     "router": "ledgerd.carrier.mediation.router.router.Router.step",
-    "chain": "ledgerd.intake.agent.delivery.outbox.Outbox.load",
+    "chain": "ledgerd.agent.delivery.outbox.Outbox.load",
     "account": "ledgerd.carrier.billing.accounts.follower.AccountFollower.catch_up",
 }
 PAGE_BYTES = 4_096

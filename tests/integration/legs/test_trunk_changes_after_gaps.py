@@ -7,8 +7,8 @@ from datetime import timedelta
 
 import pytest
 
-from ledgerd.intake.agent.building.build_results import RejectedDocument
-from ledgerd.intake.agent.building.record_builder import RecordBuilder
+from ledgerd.agent.building.build_results import RejectedDocument
+from ledgerd.agent.building.record_builder import RecordBuilder
 from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, amounts_of, deck
 from tests.integration.legs.test_late_trunk_changes import (
     CALLS,

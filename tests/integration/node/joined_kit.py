@@ -7,8 +7,8 @@ from harness.warm_start import run_program, start_speaking
 
 from ledger.genesis import chain_id_of, genesis_from_json
 from ledgerd.remote import ApiFault, Client
-from tests.carrier_kit import free_addresses
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.carrier_kit import free_addresses
+from tests.kits.waiting import WAIT_S, wait_until
 
 
 class JoinedNode:

@@ -14,8 +14,8 @@ from harness.warm_start import start_speaking
 from ledger.commitment import party_commitment
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.node.api.ingest.record_parsing import parse_private_part
-from tests.carrier_kit import free_addresses
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.carrier_kit import free_addresses
+from tests.kits.waiting import WAIT_S, wait_until
 
 KAMAILIO = "/v1/ingest/kamailio"
 ASYNC = {"Prefer": "respond-async"}

@@ -19,11 +19,11 @@ from harness.warm_start import run_program
 
 from ledger.storage.leveldb import LevelStore
 from ledgerd import AsyncClient, Client, NotFound
-from ledgerd.node.backup.restored_height import read_restored_height
-from tests.carrier_kit import free_addresses
+from ledgerd.backup.restored_height import read_restored_height
 from tests.integration.node.joined_kit import JoinedNode
 from tests.integration.node.recording_kit import END_S, KAMAILIO, RecordingNode, cdr
-from tests.unpacking import install_release
+from tests.kits.carrier_kit import free_addresses
+from tests.kits.unpacking import install_release
 
 CALLER = "+442079460007"
 BAD = {"mos_avg": "3.597", "loss_avg": "8", "jitter_avg": "30", "rtt_avg": "120000"}

@@ -8,11 +8,11 @@ from contextlib import closing
 import pytest
 from harness.warm_start import run_program
 
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
 from tests.integration.node.joined_kit import JoinedNode
 from tests.integration.node.recording_kit import cdr
 from tests.integration.node.test_node_commands import files_with, lines_of
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 NUMBER = "+442079460001"
 

@@ -2,13 +2,13 @@
 
 from contextlib import closing
 
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
 from tests.integration.carrier.backoffice.imports.sources_kit import export
 from tests.integration.carrier.backoffice.imports.test_calls_in_doubt import put, watch_exports
 from tests.integration.legs.kit import REAL_DAY, make_calls
 from tests.integration.node.recording_kit import RecordingNode
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 def test_an_identical_row_is_a_dead_letter_until_it_is_retried(tmp_path):

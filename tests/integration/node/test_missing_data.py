@@ -7,9 +7,9 @@ import pytest
 from harness.warm_start import run_program
 
 from ledger.errors import ConfigError
+from ledgerd.carrier.upgrades.from_1_9.data_note import note_existing_data
 from ledgerd.setup.data_directory import PERMIT_FILE, check_data_is_present
 from ledgerd.setup.node_directory import NodeDirectory
-from ledgerd.upgrades.from_1_9.data_note import note_existing_data
 from tests.integration.node.joined_kit import JoinedNode
 from tests.integration.node.recording_kit import cdr
 from tests.integration.node.test_node_commands import lines_of

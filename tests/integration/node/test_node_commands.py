@@ -8,10 +8,10 @@ import tomllib
 import pytest
 from harness.warm_start import run_program
 
-from ledgerd.intake.config.options import load_config
+from ledgerd.setup.config.options import load_config
 from tests.integration.node.joined_kit import JoinedNode
 from tests.integration.node.recording_kit import cdr
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 @pytest.fixture

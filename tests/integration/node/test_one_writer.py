@@ -25,8 +25,8 @@ from tests.integration.node.recording_kit import (
     cdr,
     matches_private_fields,
 )
-from tests.unpacking import install_release
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import WAIT_S, wait_until
 
 FIXTURES = Path(__file__).parents[2] / "ledgerd/fixtures"
 CALLS = 240

@@ -12,8 +12,8 @@ from ledgerd.cli import ledgerctl
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.gather import gather
 from tests.integration.node.recording_kit import ASYNC, END_S, KAMAILIO, RecordingNode, calls_of, cdr
-from tests.unpacking import install_release
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import WAIT_S, wait_until
 
 COMMAND = "ledgerctl sources answer kamailio talk"
 FREESWITCH = json.loads(

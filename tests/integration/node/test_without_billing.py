@@ -9,9 +9,9 @@ import urllib.request
 
 import pytest
 
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.waiting import WAIT_S, wait_until
 
-ABOVE_THE_NODE = ("ledgerd.carrier", "ledgerd.rating", "ledgerd.file_checks", "ledgerd.upgrades")
+ABOVE_THE_NODE = ("ledgerd.carrier", "ledgerd.rating", "ledgerd.file_checks", "ledgerd.carrier.upgrades")
 PROGRAM = """
 import os, sys, threading
 def list_modules():

@@ -17,7 +17,7 @@ from harness.warm_start import run_program
 
 from ledgerd.setup.cluster import Cluster
 from tests.integration.cluster_kit import WarmAgent
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "operate" / "runbook.md").read_text()

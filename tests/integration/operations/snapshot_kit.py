@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typer.testing import CliRunner
 
 from ledgerd.cli.ledgerctl import app
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 def ctl(*words):

@@ -13,15 +13,15 @@ from typer.testing import CliRunner
 from ledger.errors import StoreError
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
+from ledgerd.agent.spool.spool import Spool
+from ledgerd.backup.backup import restore_single_backup, write_backup
+from ledgerd.backup.backup_file import BackupReader
+from ledgerd.backup.files_to_copy import BackupParts
+from ledgerd.backup.live_backup import serve_backups
 from ledgerd.base.runtime.control_socket import SOCKET_NAME
 from ledgerd.cli import ledgerctl
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.backup.backup import restore_single_backup, write_backup
-from ledgerd.node.backup.backup_file import BackupReader
-from ledgerd.node.backup.files_to_copy import BackupParts
-from ledgerd.node.backup.live_backup import serve_backups
-from tests.ledgerd.intake.vault.vault_kit import SECRET, entry, key
+from ledgerd.records.vault.vault import Vault
+from tests.ledgerd.records.vault.vault_kit import SECRET, entry, key
 
 NOW_MS = 1_795_250_000_000
 

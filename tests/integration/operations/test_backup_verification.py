@@ -15,13 +15,13 @@ import pytest
 import tomlkit
 
 from ledgerd.base.runtime.spool_files import SpoolPosition, write_cursor
-from ledgerd.intake.config.option_values import parse_path
-from ledgerd.intake.config.options import NodeConfig, load_config
 from ledgerd.node.programs.ledgerd import running_node
 from ledgerd.remote import Client
+from ledgerd.setup.config.option_values import parse_path
+from ledgerd.setup.config.options import NodeConfig, load_config
 from tests.integration.operations.snapshot_kit import ctl
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
-from tests.passphrase_kit import phrases  # noqa: F401
+from tests.kits.passphrase_kit import phrases  # noqa: F401
 from tests.virtual.machine import virtual_machine
 
 DAMAGES = {

@@ -26,7 +26,7 @@ from ledgerd.base.runtime.keyfile import write_key
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from tests.integration.cluster_kit import Feeder, WarmNode, is_final, wall_ms
 from tests.integration.fault_kit import small_disk
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 # The chain of a stopped node is made once.
 pytestmark = pytest.mark.xdist_group("bad-starts")

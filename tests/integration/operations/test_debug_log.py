@@ -17,7 +17,7 @@ from ledgerd.setup.cluster import make_cluster
 from tests.integration.cluster_kit import WarmNode, post, wall_ms
 from tests.integration.development_node import development_node
 from tests.integration.typing_desk import CALL_ID, CALLER, cdr_of
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

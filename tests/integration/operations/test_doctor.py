@@ -24,9 +24,9 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster.kit import SkewedNode, make_final, signing
 from tests.integration.cluster_kit import Feeder, WarmAgent, get, is_final, running_cluster
-from tests.manual import read_metrics_page
-from tests.metric_kit import PROMTOOL, check_with_promtool, families_of, faults_of
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.manual import read_metrics_page
+from tests.kits.metric_kit import PROMTOOL, check_with_promtool, families_of, faults_of
+from tests.kits.waiting import WAIT_S, wait_until
 
 Findings = list[dict[str, str]]
 

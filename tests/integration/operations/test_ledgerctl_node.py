@@ -28,7 +28,7 @@ from ledger.readable_json import to_readable
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import WarmNode
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 pytestmark = [pytest.mark.xdist_group("cluster"), pytest.mark.usefixtures("token_for_reading")]

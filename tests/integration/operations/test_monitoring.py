@@ -26,10 +26,10 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
 from tests.integration.operations.kit import FOLDER, ROOT, Rule, rules
-from tests.ledgerd.levels.rated_calls import post_rated_calls
-from tests.manual import commands_of, read_metrics_page, read_page
-from tests.metric_kit import LABELS_OF_EVERYTHING, PROMTOOL
-from tests.waiting import wait_until
+from tests.kits.manual import commands_of, read_metrics_page, read_page
+from tests.kits.metric_kit import LABELS_OF_EVERYTHING, PROMTOOL
+from tests.kits.waiting import wait_until
+from tests.ledgerd.governance.levels.rated_calls import post_rated_calls
 
 METRICS_MD = read_metrics_page()
 LABELS = {

@@ -18,7 +18,7 @@ from ledgerd.remote import ApiFault, Client
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.documented_commands import blocks_of, logical_lines
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.waiting import WAIT_S, wait_until
 
 pytestmark = pytest.mark.usefixtures("token_for_reading")
 

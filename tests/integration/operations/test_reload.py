@@ -23,8 +23,8 @@ from ledgerd.base.runtime.keyfile import edit_tokens, new_token
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import WarmNode, wall_ms
-from tests.tls_kit import write_certificate
-from tests.waiting import wait_until
+from tests.kits.tls_kit import write_certificate
+from tests.kits.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

@@ -14,6 +14,7 @@ import pytest
 from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import chain_id_of, genesis_from_json
 from ledger.storage.file_access import find_denial
+from ledgerd.agent.discovery.source_finder import find_call_source
 from ledgerd.base.runtime.file_owner import guard_data, name_unusable_file
 from ledgerd.base.runtime.listeners import listen_errors
 from ledgerd.carrier.installation.directory import Carrier
@@ -22,12 +23,11 @@ from ledgerd.carrier.service.chain_runner import _describe
 from ledgerd.carrier.upkeep.standby.follower import create_standby
 from ledgerd.cli.carrier import init
 from ledgerd.cli.ctl import doctor
-from ledgerd.intake.agent.discovery.source_finder import find_call_source
 from ledgerd.setup import carrier_location
-from tests.carrier_kit import free_addresses, make_carrier
 from tests.integration.operations.snapshot_kit import ctl, succeed
-from tests.service_kit import Served
-from tests.waiting import WAIT_S
+from tests.kits.carrier_kit import free_addresses, make_carrier
+from tests.kits.service_kit import Served
+from tests.kits.waiting import WAIT_S
 
 SERVICE = 42_424
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can work for another user")

@@ -32,7 +32,7 @@ from tests.integration.documented_commands import blocks_of
 from tests.integration.fault_kit import Loop, OddPeer, events, fill, flip, set_option, small_disk
 from tests.integration.operations.kit import rules
 from tests.integration.operations.runbook_kit import PAGE, ROOT, SECTIONS, STEP_S, Operator, commands
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("runbook")
 """One network for all, which takes long to begin."""

@@ -18,18 +18,18 @@ from harness.warm_start import start_speaking
 
 from consensus.rows import WAIT_PREFIX
 from ledger.storage.leveldb import LevelStore
+from ledgerd.backup.books_gap import read_books_gap
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.carrier.audit.text_report import describe_report
-from ledgerd.node.backup.books_gap import read_books_gap
-from tests.carrier_kit import CLOCK_VARIABLES, free_addresses, make_carrier
 from tests.integration.documented_commands import ROOT
 from tests.integration.operations.snapshot_kit import copy_stopped, ctl, fingerprint, succeed, under_load
 from tests.integration.service.virtual_kit import VirtualCarrier
-from tests.service_kit import Served, kamailio_cdr, serving
+from tests.kits.carrier_kit import CLOCK_VARIABLES, free_addresses, make_carrier
+from tests.kits.service_kit import Served, kamailio_cdr, serving
+from tests.kits.waiting import WAIT_S, wait_until
 from tests.virtual.machine import virtual_machine
-from tests.waiting import WAIT_S, wait_until
 
 END_MS = now_ms() - 600_000
 CALLER = "+442071838750"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.intake.config.options import AGENT_ENVIRONMENT_PREFIX, AGENT_OPTIONS
+from ledgerd.setup.config.options import AGENT_ENVIRONMENT_PREFIX, AGENT_OPTIONS
 
 UNITS = sorted((Path(__file__).parents[3] / "docs" / "systemd").glob("*.service"))
 PROGRAMS = {

@@ -21,9 +21,9 @@ from structlog.testing import capture_logs
 from ledgerd import AsyncClient, Client, NoAnswer
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
-from tests.integration.intake.agent.agent_kit import agent_on, cdr, configure
-from tests.tls_kit import Pair, write_certificate
-from tests.waiting import until
+from tests.integration.agent.agent_kit import agent_on, cdr, configure
+from tests.kits.tls_kit import Pair, write_certificate
+from tests.kits.waiting import until
 
 ROOT = Path(__file__).parents[3]
 Serve = Callable[[Pair], str]

@@ -15,14 +15,14 @@ from pathlib import Path
 import pytest
 from harness.warm_start import run_program
 
-from ledgerd.intake.config.options import load_agent_config
+from ledgerd.setup.config.options import load_agent_config
 from ledgerd.setup.free_ports import free_ports
+from tests.integration.agent.agent_kit import running_agent
 from tests.integration.database_kit import PostgreSQL, missing_programs
 from tests.integration.development_node import development_node
-from tests.integration.intake.agent.agent_kit import running_agent
 from tests.integration.privacy.kit import forms, post, read_files
-from tests.ledgerd.intake.kafka.stand_in import TOPIC, Cluster
-from tests.waiting import until
+from tests.kits.waiting import until
+from tests.ledgerd.base.kafka.stand_in import TOPIC, Cluster
 
 ANNA, BYSTANDER, CALLEE = "+442079460101", "+442079460199", "+12125550142"
 RADIUS_SECRET = "testing123"
@@ -164,8 +164,8 @@ class Carrier:
 async def test_no_file_has_an_erased_number(tmp_path, database, monkeypatch, capfd, caplog):
     carrier, kafka = Carrier(tmp_path, database), Cluster()
     kafka.put(0, line("kafka"))
-    monkeypatch.setattr("ledgerd.node.programs.agent_sources.make_consumer", lambda *_: kafka.open())
-    monkeypatch.setattr("ledgerd.node.programs.ledger_agent.STOP_S", 0.3)
+    monkeypatch.setattr("ledgerd.agent.program.agent_sources.make_consumer", lambda *_: kafka.open())
+    monkeypatch.setattr("ledgerd.agent.program.ledger_agent.STOP_S", 0.3)
     services, spool, data = carrier.services, carrier.spool, carrier.services / "data"
     records = 6 + bool(database)
     with development_node(services) as (node, token, _):

@@ -14,7 +14,7 @@ import zipfile
 from random import Random
 
 import pytest
-from benchmarks.way_documents import PLATFORMS, SOURCES, make_documents
+from benchmarks.agent.way_documents import PLATFORMS, SOURCES, make_documents
 from typer.testing import CliRunner
 
 from ledgerd.cli import ledgerctl
@@ -22,8 +22,8 @@ from tests.integration.carrier.backoffice.imports.sources_kit import carrier, ex
 from tests.integration.legs.kit import DAY, make_calls
 from tests.integration.privacy.kit import forms, read_files, with_zstd_frames
 from tests.integration.service.whole_way_kit import until
-from tests.ledgerd.intake.cdr.captures.capture_kit import capture_of
-from tests.ledgerd.intake.sip.flows import CUSTOMER, GATEWAYS, Flow
+from tests.ledgerd.cdr.captures.capture_kit import capture_of
+from tests.ledgerd.cdr.sip.flows import CUSTOMER, GATEWAYS, Flow
 
 MARK = "442079460777"
 CALLS = make_calls(8)

@@ -26,12 +26,12 @@ from harness.local_processes import LocalNode, stop_all
 from harness.warm_start import run_program, start_speaking
 
 from ledgerd.base.runtime.keyfile import new_token, read_secret
-from ledgerd.intake.vault.keyed_hashes import KeyedHashes
+from ledgerd.records.vault.keyed_hashes import KeyedHashes
 from ledgerd.setup.cluster import Cluster, ClusterNode
 from tests.integration.cluster_kit import get, running_cluster
 from tests.integration.fault_kit import Loop, Relays, lead_through
 from tests.integration.privacy.kit import forms, read_files
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 CALLER, CALLEE, ADDRESS = "+447700900123", "+447700900987", "203.0.113.147"

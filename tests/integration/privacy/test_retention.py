@@ -9,20 +9,20 @@ import pytest
 
 from ledger.commitment import PrivatePart, make_private_part
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
-from ledgerd.intake.config.options import Address, NodeConfig
-from ledgerd.intake.vault.key_files import month_of
-from ledgerd.intake.vault.retention import Retention
-from ledgerd.intake.vault.vault import Vault, VaultEntry
 from ledgerd.node.api.messages.messages_and_disputes import find_erasures
 from ledgerd.node.programs.ledgerd import running_node
 from ledgerd.node.service.vault_maintenance import delete_expired_months
+from ledgerd.records.vault.key_files import month_of
+from ledgerd.records.vault.retention import Retention
+from ledgerd.records.vault.vault import Vault, VaultEntry
+from ledgerd.setup.config.options import Address, NodeConfig
 from ledgerd.setup.development import make_development_chain, newest_version_decision
-from tests.integration.intake.agent.agent_kit import FakeNode, agent_on, configure, serving
-from tests.ledgerd.intake.agent.agent_kit import SECRET, World
-from tests.waiting import until
+from tests.integration.agent.agent_kit import FakeNode, agent_on, configure, serving
+from tests.kits.waiting import until
+from tests.ledgerd.agent.agent_kit import SECRET, World
 
 DAYS = 90
 OLD, HELD, NEW = (bytes([number]) * 16 for number in range(3))
@@ -128,8 +128,8 @@ async def test_agent_expiry_requires_both_local_time_and_node_time(
     fill(tmp_path / "spool" / "vault")
     async with agent_on(configure(tmp_path)) as (agent, _):
         if who == "its own":
-            monkeypatch.setattr("ledgerd.intake.agent.chain_agent.now_ms", lambda: now_ms() - 380 * DAY_MS)
-            monkeypatch.setattr("ledgerd.intake.agent.spool_service.now_ms", lambda: now_ms() - 380 * DAY_MS)
+            monkeypatch.setattr("ledgerd.agent.chain_agent.now_ms", lambda: now_ms() - 380 * DAY_MS)
+            monkeypatch.setattr("ledgerd.agent.spool_service.now_ms", lambda: now_ms() - 380 * DAY_MS)
         if who != "no node":
             agent._clock.set_to_node_time(now_ms() - 380 * DAY_MS if who == "the node's" else now_ms())
         agent._delivery.final_time_ms = now_ms() - 380 * DAY_MS if who == "the final block's" else now_ms()

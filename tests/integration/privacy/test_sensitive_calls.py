@@ -18,11 +18,11 @@ import pytest
 from ledger.crypto import hash_of
 from ledger.genesis import chain_id_of, genesis_from_json
 from ledgerd.base.runtime.keyfile import read_key, read_secret
-from ledgerd.intake.vault.key_files import derive_key
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.key_files import derive_key
+from ledgerd.records.vault.vault import Vault
 from tests.integration.development_node import development_node
 from tests.integration.privacy.kit import post, read_files
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 HELPLINE, PATIENT, LAWYER, CLIENT = "448081961234", "447700900123", "442079460177", "33142685311"
 SECRETLY = (HELPLINE, PATIENT, LAWYER, CLIENT)

@@ -11,7 +11,7 @@ from tempfile import TemporaryFile
 
 from harness.warm_start import start_speaking
 
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 def interrupt(

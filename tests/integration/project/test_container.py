@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from ledgerd.carrier.installation.directory import Carrier
-from tests.carrier_kit import free_addresses
 from tests.integration.documented_commands import ROOT
-from tests.waiting import WAIT_S
+from tests.kits.carrier_kit import free_addresses
+from tests.kits.waiting import WAIT_S
 
 PROGRAM = [sys.executable, ROOT / "scripts" / "packaging" / "ledgerd-container"]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.intake.config.options import load_agent_config, load_config
+from ledgerd.setup.config.options import load_agent_config, load_config
 
 ROOT = Path(__file__).parents[3]
 PACKAGING = ROOT / "scripts" / "packaging"

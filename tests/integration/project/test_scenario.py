@@ -19,7 +19,7 @@ sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 from demos.scenario.feed import OfficeWatch
 from harness.stage import Screen
 
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 SCENARIO = str(ROOT / "scripts" / "demos" / "scenario" / "main.py")

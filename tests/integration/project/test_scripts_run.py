@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from benchmarks.__main__ import PARTS
+from benchmarks.__main__ import PARTS, full_name
 from benchmarks.report import Figure
 from benchmarks.scale import SMOKE_VARIABLE
 from harness.earlier_releases import RELEASES, python_of
@@ -19,7 +19,7 @@ from harness.kafka_broker import why_no_broker
 from harness.wan.network import unavailable_reason
 from harness.warm_start import run_program
 
-from tests.unpacking import install_release
+from tests.kits.unpacking import install_release
 
 ROOT = Path(__file__).parents[3]
 SCRIPTS = ROOT / "scripts"
@@ -92,20 +92,23 @@ def test_a_benchmark_runs(environment, module):
         ("1.6.0", ALL_BENCHMARKS),
         ("1.7.0", ALL_BENCHMARKS),
         ("1.8.0", ALL_BENCHMARKS),
+        ("1.9.0", ALL_BENCHMARKS),
     ],
-    ids=["first", "68334170", "1.4.0", "1.5.0", "1.6.0", "1.7.0", "1.8.0"],
+    ids=["first", "68334170", "1.4.0", "1.5.0", "1.6.0", "1.7.0", "1.8.0", "1.9.0"],
 )
 def test_benchmarks_can_be_imported_on_an_earlier_release(environment, tmp_path, version, modules):
     """If one cannot, add the module that has moved to benchmarks/moved_modules.py."""
     release = install_release(RELEASES[version], tmp_path)
-    code = f"from benchmarks import __main__, {modules}; import ledgerd; print(ledgerd.__file__)"
+    names = ", ".join(map(full_name, modules.split(", ")))
+    code = f"import benchmarks.__main__, {names}, ledgerd; print(ledgerd.__file__)"
     output = run(environment | {"PYTHONPATH": str(SCRIPTS)}, python_of(release), "-P", "-c", code)
     assert Path(output.strip()).is_relative_to(release)
 
 
 def test_ledger_measurements_of_the_comparison_benchmark_run(environment):
     code = """if True:
-        from benchmarks import own_systems, traffic
+        from benchmarks.comparisons import own_systems
+        from benchmarks.rigs import traffic
         paths = traffic.prepare_records(2_000)
         assert own_systems.measure_four(list(traffic.read_batches(paths, 2_000)))
         assert own_systems.measure_one(paths, 2_000)

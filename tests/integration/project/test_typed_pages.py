@@ -133,15 +133,15 @@ ELSEWHERE = {
     ("docs/operate/members.md", "Practise"): (1, "tests/integration/cluster/test_govern_alone.py"),
     ("docs/connect/own-number.md", "1. A key and a number certificate (5 minutes)"): (
         2,
-        "tests/integration/node/calls/test_own_number.py",
+        "tests/integration/call_verification/test_own_number.py",
     ),
-    ("docs/connect/own-number.md", "2. Listen"): (1, "tests/integration/node/calls/test_own_number.py"),
-    ("docs/connect/own-number.md", "3. Keep receipts"): (1, "tests/integration/node/calls/test_own_number.py"),
+    ("docs/connect/own-number.md", "2. Listen"): (1, "tests/integration/call_verification/test_own_number.py"),
+    ("docs/connect/own-number.md", "3. Keep receipts"): (1, "tests/integration/call_verification/test_own_number.py"),
     ("docs/connect/own-number.md", "A telephone in the browser"): (
         1,
-        "tests/integration/node/calls/test_own_number.py",
+        "tests/integration/call_verification/test_own_number.py",
     ),
-    ("docs/connect/own-number.md", "Revoke a link"): (1, "tests/integration/node/calls/test_own_number.py"),
+    ("docs/connect/own-number.md", "Revoke a link"): (1, "tests/integration/call_verification/test_own_number.py"),
     ("docs/operate/runbook.md", "Runbook"): (1, "tests/integration/operations/test_runbook.py"),
 }
 """Sections that another test types, and how many blocks of commands they have."""
@@ -158,11 +158,11 @@ NOT_TYPED = {
     r"(fs_cli|kamailio|opensips|prometheus|printf) |.*(kamcmd|promtool)|sed .*(opensips|alerts\.yml)": (
         "needs these programs; test_monitoring.py, test_kamailio_configs.py and test_opensips.py run them"
     ),
-    r"kafka-|.*kafka://": "needs a cluster; tests/integration/intake/agent/test_kafka.py has one",
-    r"ledgerctl connect": "needs a platform; tests/integration/intake/agent/test_connect.py has some",
+    r"kafka-|.*kafka://": "needs a cluster; tests/integration/agent/test_kafka.py has one",
+    r"ledgerctl connect": "needs a platform; tests/integration/agent/test_connect.py has some",
     r"tcpdump |.*\.pcap": "needs calls to capture; tests/integration/sip/test_all_sources.py captures and reads some",
-    r".*(radclient|--radius)": "needs FreeRADIUS' client; tests/integration/intake/agent/test_radius.py has it",
-    r".*(mysql|postgresql)://": "needs a database; tests/integration/intake/agent/test_databases.py starts them",
+    r".*(radclient|--radius)": "needs FreeRADIUS' client; tests/integration/agent/test_radius.py has it",
+    r".*(mysql|postgresql)://": "needs a database; tests/integration/agent/test_databases.py starts them",
     r"ledger-verify archive \S+": "a young chain has no archive; tests/integration/audit/test_archive.py makes one",
     r".*s3://": "needs a store elsewhere",
     r".*--dask": "needs other machines; tests/integration/audit/test_verify_dask.py plays them",

@@ -22,8 +22,8 @@ from tests.integration.cluster.test_development_network import CHECKS, NODES
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.sip.kit import needs_programs, run_lab
 from tests.integration.typed_commands import Terminal
-from tests.project_files import PACKAGES, ROOT, named, tracked_files
-from tests.waiting import wait_until
+from tests.kits.project_files import PACKAGES, ROOT, named, tracked_files
+from tests.kits.waiting import wait_until
 
 _PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROGRAMS = sorted(_PROJECT["project"]["scripts"])

@@ -14,9 +14,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 
-from tests.carrier_kit import free_addresses
-from tests.tls_kit import write_certificate
-from tests.waiting import WAIT_S
+from tests.kits.carrier_kit import free_addresses
+from tests.kits.tls_kit import write_certificate
+from tests.kits.waiting import WAIT_S
 
 PASSWORD = "correct horse"
 BILLING, FINANCE = "billing@alpha.example", "finance@alpha.example"

@@ -20,7 +20,7 @@ from ledgerd.carrier.service.uploads.uploaded_files import FILE_BYTES_MAX
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.service.whole_way_kit import RefusedError, Service, until
 from tests.integration.service.wholesaler_kit import BETA, FRENCH, call_noon, running_wholesaler
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 MANUAL = Path(__file__).parents[3] / "docs" / "operate" / "access.md"
 PAGE = {"X-Requested-With": "ledgerd"}

@@ -52,7 +52,7 @@ def owed(service):
 
 @pytest.mark.parametrize("seed", [*range(int(os.environ.get("LEDGERD_SEEDS", "4"))), SEED_WITH_LRNS])
 def test_the_account_and_the_check_give_the_same_amount(seed, tmp_path, monkeypatch):
-    monkeypatch.setattr("ledgerd.intake.agent.inputs.watched_files.SETTLE_S", 0)
+    monkeypatch.setattr("ledgerd.agent.sources.watched_files.SETTLE_S", 0)
     month, calls, deck = recent_month(seed), tmp_path / "calls.csv", tmp_path / "deck.csv"
     assert month.is_by_lrn or seed != SEED_WITH_LRNS
     export = Export(month, "ours")

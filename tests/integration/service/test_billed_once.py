@@ -15,8 +15,8 @@ from ledgerd.cli import ledgerctl
 from tests.integration.service.billing_model import Call
 from tests.integration.service.history_kit import DECK, day, export, newcomer
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError, until, until_equal
+from tests.kits.waiting import WAIT_S
 from tests.virtual.dates import first_noon
-from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 
@@ -270,7 +270,7 @@ def test_a_call_on_its_way_to_another_account_is_not_restored(alpha, monkeypatch
     withdraw_held_call(alpha)
     with monkeypatch.context() as patch:
         patch.setattr("ledgerd.carrier.backoffice.trunks.moves.release.SEARCH_S", 0)
-        patch.setattr("ledgerd.intake.agent.delivery.delivery.Delivery._take_unsent", stall)
+        patch.setattr("ledgerd.agent.delivery.delivery.Delivery._take_unsent", stall)
         give_trunk(alpha, "delta")
         until(is_delivered.is_set)
         give_trunk(alpha, "beta")

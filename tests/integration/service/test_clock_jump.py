@@ -12,8 +12,8 @@ from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
-from ledgerd.intake.vault.retention import Retention
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.retention import Retention
+from ledgerd.records.vault.vault import Vault
 from tests.integration.service.billing_model import NUMBERS, Call
 from tests.integration.service.whole_way_kit import TwoServices, until, until_equal
 from tests.virtual.dates import START
@@ -49,7 +49,7 @@ def call(alpha, address, name, start_s):
 def two(virtual_machine, tmp_path, monkeypatch):
     """Yield two carriers with an agreed statement of 0.60 EUR."""
     monkeypatch.setattr("ledgerd.carrier.mediation.router.router.UPKEEP_S", UPKEEP_S)
-    monkeypatch.setattr("ledgerd.intake.agent.chain_agent.RETAIN_S", UPKEEP_S)
+    monkeypatch.setattr("ledgerd.agent.chain_agent.RETAIN_S", UPKEEP_S)
     with TwoServices(tmp_path, monkeypatch) as two:
         for one in two.both:
             until(lambda one=one: one.set_trunks([{"field": "address", "value": BETA}]) or True)

@@ -7,9 +7,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from ledgerd.agent.delivery.delivery import Delivery
 from ledgerd.carrier.billing.statements.account_state import AccountState
 from ledgerd.carrier.mediation.router.router import Router
-from ledgerd.intake.agent.delivery.delivery import Delivery
 from tests.integration.service.billing_model import Call
 from tests.integration.service.test_invoice_checks import BETA, deck
 from tests.integration.service.whole_way_kit import (
@@ -136,7 +136,7 @@ def test_an_incomplete_call_needs_confirmation(alpha):
 
 
 def test_a_call_that_waits_for_quality_reports_stops_the_closing(alpha, monkeypatch):
-    monkeypatch.setattr("ledgerd.intake.agent.building.call_assembly.JoinTimeouts.report_wait_ms", lambda *_: 3_600_000)
+    monkeypatch.setattr("ledgerd.agent.building.call_assembly.JoinTimeouts.report_wait_ms", lambda *_: 3_600_000)
     send(alpha, END_S + 60, 30)
     send(alpha, END_S - 90, 0, sip_code="486")
     assert review(alpha) == (100, [])

@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
-from tests.service_kit import kamailio_cdr
+from tests.kits.service_kit import kamailio_cdr
 from tests.virtual.dates import START
 
 ADDRESSES = {"beta": "198.51.100.1", "gamma": "198.51.100.2", "delta": "198.51.100.3"}

@@ -25,12 +25,12 @@ from ledgerd.doctor.findings import Level
 from ledgerd.doctor.mail_findings import examine_mail
 from ledgerd.doctor.service_findings import examine_service
 from ledgerd.remote import Client
-from tests.carrier_kit import make_carrier
 from tests.integration.service.billing_model import Call
 from tests.integration.service.mail_kit import BILLING, FINANCE, SmtpServer, webhook
 from tests.integration.service.whole_way_kit import INTERVALS, PARAMETERS, Service, TwoServices, until
+from tests.kits.carrier_kit import make_carrier
+from tests.kits.waiting import WAIT_S, wait_out_month_end
 from tests.ledgerd.audit.chains import make_record
-from tests.waiting import WAIT_S, wait_out_month_end
 
 DECK = "prefix,destination,rate,increment,currency\n44,UK,0.60,1/1,EUR\n"
 TODAY = datetime.now(UTC).date()

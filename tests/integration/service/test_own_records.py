@@ -31,7 +31,7 @@ from tests.integration.service.whole_way_kit import (
     until,
     until_equal,
 )
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 DAYS = [datetime.now(UTC).date() - timedelta(ago) for ago in range(9, 2, -1)]
 ZONE = "Asia/Tokyo"

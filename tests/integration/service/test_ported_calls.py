@@ -14,7 +14,7 @@ from tests.integration.documented_commands import blocks_of
 from tests.integration.service import billing_model
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until_equal
-from tests.service_kit import kamailio_cdr
+from tests.kits.service_kit import kamailio_cdr
 from tests.virtual.dates import START
 from tests.virtual.machine import virtual_machine
 

@@ -24,8 +24,8 @@ from tests.integration.service.test_own_records import (  # noqa: F401 - an auto
     upload,
 )
 from tests.integration.service.whole_way_kit import RefusedError, Service, until, until_equal
-from tests.unpacking import install_release, unpack_commit
-from tests.waiting import WAIT_S
+from tests.kits.unpacking import install_release, unpack_commit
+from tests.kits.waiting import WAIT_S
 
 FIXED, MOBILE = "442079460100", "447700900123"
 

@@ -94,7 +94,7 @@ def test_withdrawn_calls_reach_their_new_partner_once(pairs, monkeypatch):
     assert (preview["passed_on"], preview["corrections"]) == (4, [])
     assert [(calls["reason"], calls["calls"]) for calls in preview["stranded"]] == [("erased", 1), ("sensitive", 1)]
     with monkeypatch.context() as patch:
-        patch.setattr("ledgerd.intake.agent.chain_agent.ChainAgent.record_window_ms", 86_400_000)
+        patch.setattr("ledgerd.agent.chain_agent.ChainAgent.record_window_ms", 86_400_000)
         stranded = json.loads(reroute(alpha, "--dry-run", "--json").stdout)["stranded"]
     assert [(calls["reason"], calls["calls"]) for calls in stranded] == [
         ("erased", 1),

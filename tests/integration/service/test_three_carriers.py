@@ -23,11 +23,11 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.installation.directory import ChainKeys
 from ledgerd.cli import ledgerctl
 from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
-from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.openapi_check import faults
-from tests.service_kit import Served, kamailio_cdr, serving
-from tests.waiting import WAIT_S, until
+from tests.kits.carrier_kit import make_carrier, make_chain
+from tests.kits.service_kit import Served, kamailio_cdr, serving
+from tests.kits.waiting import WAIT_S, until
 
 ALPHA, BETA, GAMMA, CUSTOMER = "192.0.2.1", "192.0.2.2", "192.0.2.3", "10.0.0.7"
 

@@ -19,7 +19,7 @@ from harness.reference_carrier.traffic import CARRIER_ADDRESS, Traffic
 from ledgerd.carrier.assurance.traffic import summing
 from ledgerd.carrier.assurance.traffic.service import traffic_upkeep
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, speed_up, until_equal
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 TODAY = datetime.now(UTC).date()
 SHAPE = Shape(today=TODAY, partners=5, with_ledgerd=1, days=5, prefixes=400, us_rows=60)

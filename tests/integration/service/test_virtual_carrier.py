@@ -10,7 +10,7 @@ from ledgerd.base.runtime.clock import now_ms
 from tests.integration.service.history_kit import DECK, export
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import OWN_ADDRESS, RefusedError
-from tests.service_kit import kamailio_cdr
+from tests.kits.service_kit import kamailio_cdr
 
 BETA, ACCOUNT = "192.0.2.1", "/chains/beta-own/v1/settlement"
 DAY_S = 86_400

@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
+from ledgerd.agent.dead_letters.queue import letters_file
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
-from ledgerd.intake.agent.dead_letters.queue import letters_file
 from tests.integration.carrier.audit.kit import run_sql
 from tests.integration.service.billing_model import NAMES, NUMBERS, Agreement, Call, Model
 from tests.integration.service.whole_way_kit import RefusedError, TwoServices, until, until_equal
+from tests.kits.waiting import WAIT_S
 from tests.virtual.dates import START
-from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 

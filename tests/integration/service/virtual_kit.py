@@ -11,8 +11,8 @@ import time
 from contextlib import contextmanager
 
 from tests.integration.service.whole_way_kit import Service, until
+from tests.kits.waiting import WAIT_S
 from tests.virtual.machine import virtual_machine
-from tests.waiting import WAIT_S
 
 QUIET_S = 12
 """Longer than any stage delays a commit."""

@@ -20,35 +20,35 @@ import msgspec
 from harness.virtual_clock import current_clock
 from typer.testing import CliRunner
 
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.app.main import THREADS_MAX, serve_carrier
 from ledgerd.carrier.audit.audit import audit_carrier
 from ledgerd.carrier.audit.text_report import describe_report
 from ledgerd.carrier.installation.directory import Carrier, ChainKeys, ChainSettings
 from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
+from ledgerd.carrier.upgrades.service_conversions import ServiceConversions
+from ledgerd.cdr.trunks.assigned import Trunk
 from ledgerd.cli import ledgerctl
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
-from ledgerd.intake.cdr.trunks.assigned import Trunk
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from ledgerd.setup.free_ports import reserve_port
-from ledgerd.upgrades.service_conversions import ServiceConversions
-from tests.carrier_kit import FAST, make_carrier
 from tests.integration.service.billing_model import NAMES
-from tests.service_kit import Served
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.carrier_kit import FAST, make_carrier
+from tests.kits.service_kit import Served
+from tests.kits.waiting import WAIT_S, wait_until
 
 OWN_ADDRESS = "10.0.0.1"
 PARAMETERS = msgspec.structs.replace(FAST, slot_ms=100, heartbeat_slots=600)
 INTERVALS = {
     "ledgerd.carrier.mediation.router.router.COLLECT_S": 0.05,
-    "ledgerd.intake.agent.dead_letter_handler.RETRY_POLL_INTERVAL_S": 0.1,
-    "ledgerd.intake.agent.delivery.rules_monitor.STARTUP_POLL_S": 0.1,
-    "ledgerd.intake.agent.inputs.watches.POLL_INTERVAL_S": 0.1,
+    "ledgerd.agent.dead_letter_handler.RETRY_POLL_INTERVAL_S": 0.1,
+    "ledgerd.agent.delivery.rules_monitor.STARTUP_POLL_S": 0.1,
+    "ledgerd.agent.sources.watches.POLL_INTERVAL_S": 0.1,
     "ledgerd.carrier.service.chain_runner.POLL_S": 0.1,
     "ledgerd.carrier.service.chain_settings.SETTLEMENT_POLL_S": 0.5,
     "ledgerd.carrier.service.carrier_service.POLL_S": 0.1,
     "ledgerd.carrier.service.settlement_service.RETRY_DELAY_S": 0.2,
-    "ledgerd.remote.governance.POLL_S": 0.1,
+    "ledgerd.governance.governance.POLL_S": 0.1,
     "ledgerd.base.runtime.commit_pace.INTERVAL_S": 0.5,
     "ledgerd.carrier.service.account_api.page_service.KEEP_FACTOR": 0,
 }

@@ -11,7 +11,7 @@ import pytest
 from siplab.programs import missing_packages
 
 from ledger.cdr import Observer
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
+from ledgerd.cdr.platforms.parsed_calls import SourceQuality, SourceQualityReading
 
 SCRIPT = Path(__file__).parents[3] / "scripts" / "sip-lab"
 MISSING = missing_packages()

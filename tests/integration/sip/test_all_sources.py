@@ -15,6 +15,14 @@ from typing import NamedTuple
 import pytest
 
 from ledger.cdr import talk_ms
+from ledgerd.agent.discovery.source_finder import local_timezone
+from ledgerd.agent.sources import watched_database
+from ledgerd.agent.sources.hep_options import parse_hep_settings
+from ledgerd.agent.sources.hep_receiver import sample_calls
+from ledgerd.agent.sources.watched_database import DatabaseWatch, parse_database_settings
+from ledgerd.agent.sources.watches import DocumentSample
+from ledgerd.cdr.platforms.base import FoundDocument, NonCallRow
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.cdr_trial import (
     ConvertedCall,
     FileNote,
@@ -24,18 +32,10 @@ from ledgerd.cli.agent.cdr_trial import (
     convert_file,
 )
 from ledgerd.cli.agent.check import trial_settings
-from ledgerd.intake.agent.discovery.source_finder import local_timezone
-from ledgerd.intake.agent.inputs import watched_database
-from ledgerd.intake.agent.inputs.hep_options import parse_hep_settings
-from ledgerd.intake.agent.inputs.hep_receiver import sample_calls
-from ledgerd.intake.agent.inputs.watched_database import DatabaseWatch, parse_database_settings
-from ledgerd.intake.agent.inputs.watches import DocumentSample
-from ledgerd.intake.cdr.platforms.base import FoundDocument, NonCallRow
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.config.options import load_agent_config
-from tests import waiting
+from ledgerd.setup.config.options import load_agent_config
 from tests.integration.database_kit import MariaDB, missing_programs
 from tests.integration.proxy_kit import NEEDS_PROGRAMS
+from tests.kits import waiting
 
 # isort: split
 from siplab.calls import ask_rtpengine

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.intake.cdr.builder import private_fields
-from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.records.builder import private_fields
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,
@@ -34,7 +34,7 @@ from tests.integration.proxy_kit import (
     tag_of,
     uri_of,
 )
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 

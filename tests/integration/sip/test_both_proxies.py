@@ -16,16 +16,16 @@ import pytest
 
 from ledger.cdr import CallRecord
 from ledger.models.quality_rating import method_name
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
+from ledgerd.cdr.platforms.opensips import make_opensips
 from ledgerd.cli.agent.cdr_trial import ConvertedCall, convert_documents
 from ledgerd.cli.agent.check import trial_settings
-from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
-from ledgerd.intake.cdr.platforms.opensips import make_opensips
-from ledgerd.intake.config.options import load_agent_config
-from tests import waiting
+from ledgerd.setup.config.options import load_agent_config
 from tests.integration.opensips_kit import OpenSips, modules
 from tests.integration.proxy_kit import NEEDS_PROGRAMS
 from tests.integration.sip.heard_calls_kit import find_faults, own_places, place_calls, relay_method, rtpengine_release
+from tests.kits import waiting
 
 # isort: split
 from siplab.calls import ask_rtpengine

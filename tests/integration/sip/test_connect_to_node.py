@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.agent.discovery import include_checks, kamailio_edits
 from ledgerd.cli import ledgerctl
-from ledgerd.intake.agent.discovery import include_checks, kamailio_edits
 from tests.integration.node.joined_kit import JoinedNode
 from tests.integration.proxy_kit import ANSWERS, CALLER, NEEDS_PROGRAMS, Proxy, proxy_with
 from tests.integration.sip.existing_kit import register
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 

@@ -15,11 +15,11 @@ import pytest
 from siplab.calls import ANSWERS, BUSY, CALLER, NEVER_ANSWERS, Plan
 from siplab.sip import Callee
 
-from ledgerd.intake.agent.discovery.source_finder import find_call_source
-from ledgerd.intake.cdr.platforms.opensips import make_opensips
+from ledgerd.agent.discovery.source_finder import find_call_source
+from ledgerd.cdr.platforms.opensips import make_opensips
 from tests.integration.opensips_kit import CONFIG, OpenSips, modules
 from tests.integration.sip.existing_kit import check_added_lines, insert_before, refuse, register
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = [
     pytest.mark.system,

@@ -16,9 +16,9 @@ from siplab.calls import BUSY, NEVER_ANSWERS
 from siplab.places import HERE
 from siplab.sip import Callee, Dialog, new_branch
 
-from ledgerd.intake.agent.discovery.source_finder import find_call_source
-from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
-from ledgerd.intake.cdr.platforms.parsed_calls import counts_only_from_trunk
+from ledgerd.agent.discovery.source_finder import find_call_source
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.cdr.platforms.parsed_calls import counts_only_from_trunk
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,
@@ -30,8 +30,8 @@ from tests.integration.proxy_kit import (
     proxy_with,
 )
 from tests.integration.sip.existing_kit import check_added_lines, insert_before, refuse, register
-from tests.manual import read_section
-from tests.waiting import WAIT_S, until
+from tests.kits.manual import read_section
+from tests.kits.waiting import WAIT_S, until
 
 pytestmark = NEEDS_PROGRAMS
 

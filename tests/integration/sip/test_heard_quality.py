@@ -17,16 +17,15 @@ from types import SimpleNamespace
 import pytest
 
 from ledger.models.quality_rating import method_name
+from ledgerd.agent.sources.hep_options import parse_hep_settings
+from ledgerd.agent.sources.hep_receiver import sample_calls
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
+from ledgerd.cdr.platforms.opensips import make_opensips
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.cdr_trial import convert_call, convert_documents, convert_file
 from ledgerd.cli.agent.check import trial_settings
-from ledgerd.intake.agent.inputs.hep_options import parse_hep_settings
-from ledgerd.intake.agent.inputs.hep_receiver import sample_calls
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
-from ledgerd.intake.cdr.platforms.opensips import make_opensips
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.config.options import load_agent_config
-from tests import waiting
+from ledgerd.setup.config.options import load_agent_config
 from tests.integration.opensips_kit import OpenSips, modules
 from tests.integration.proxy_kit import NEEDS_PROGRAMS, Place
 from tests.integration.sip.heard_calls_kit import (
@@ -40,6 +39,7 @@ from tests.integration.sip.heard_calls_kit import (
     rtpengine_release,
     without_relay_limits,
 )
+from tests.kits import waiting
 
 # isort: split
 from siplab.calls import ask_rtpengine

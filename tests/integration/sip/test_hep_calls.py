@@ -16,13 +16,13 @@ import pytest
 from ledger.cdr import CallRecord, ReleasedBy
 from ledger.codec import decode, decode_each
 from ledger.transaction import Transaction
-from ledgerd.intake.config.options import Address
-from ledgerd.intake.sip import timers
+from ledgerd.cdr.sip import timers
+from ledgerd.setup.config.options import Address
 from ledgerd.setup.free_ports import free_ports
-from tests.integration.intake.agent.agent_kit import FakeNode, agent_on, configure, serving
+from tests.integration.agent.agent_kit import FakeNode, agent_on, configure, serving
 from tests.integration.opensips_kit import Program, free_udp_port
-from tests.ledgerd.intake.agent.agent_kit import World
-from tests.waiting import until
+from tests.kits.waiting import until
+from tests.ledgerd.agent.agent_kit import World
 
 pytestmark = [pytest.mark.system("kamailio", "sipp"), pytest.mark.xdist_group("sip-lab")]
 

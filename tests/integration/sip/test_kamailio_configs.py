@@ -17,7 +17,7 @@ from typing import Self
 import pytest
 
 from ledger.cdr import Observer
-from ledgerd.intake.cdr.platforms.quality.vq_report import make_vq_report
+from ledgerd.cdr.platforms.quality.vq_report import make_vq_report
 
 ROOT = Path(__file__).parents[3]
 CONFIGS = ROOT / "docs" / "kamailio"

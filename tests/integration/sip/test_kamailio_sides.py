@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 
 from ledger.cdr import Leg
-from ledgerd.intake.cdr.platforms.kamailio.acc import make_kamailio_acc
-from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.cdr.platforms.kamailio.acc import make_kamailio_acc
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from tests.integration.proxy_kit import ANSWERS, CALLER, CONFIG, NEEDS_PROGRAMS, phone_at, proxy_with
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 

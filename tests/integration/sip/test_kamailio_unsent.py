@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.proxy_kit import CALLER, MISSING, proxy_with
-from tests.ledgerd.intake.agent.inputs.follow_kit import FollowingAgent
-from tests.waiting import until
+from tests.kits.waiting import until
+from tests.ledgerd.agent.sources.follow_kit import FollowingAgent
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 

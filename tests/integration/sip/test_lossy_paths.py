@@ -20,10 +20,10 @@ from siplab.sink import Sink
 from siplab.sip import Callee, Caller, Message, sdp_port
 
 from ledgerd.setup.free_ports import free_ports
-from tests import waiting
 from tests.integration.proxy_kit import CONFIG, NEEDS_PROGRAMS
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import Service, speed_up, until
+from tests.kits import waiting
 
 pytestmark = NEEDS_PROGRAMS
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.proxy_kit import ANSWERS, CALLER, NEEDS_PROGRAMS, Proxy, proxy_with
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from ledger.cdr import Leg
-from ledgerd.intake.cdr.builder import private_fields
-from ledgerd.intake.cdr.platforms.opensips import make_opensips
+from ledgerd.cdr.platforms.opensips import make_opensips
+from ledgerd.records.builder import private_fields
 from tests.integration.opensips_kit import (
     BUSY,
     WAIT_S,
@@ -30,7 +30,7 @@ from tests.integration.opensips_kit import (
 )
 from tests.integration.proxy_kit import ANSWERS, browser_offer, check_browser_call, dialog_to, uri_of
 from tests.integration.stub_node import TOKEN, StubNode
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = [
     pytest.mark.system,

@@ -12,11 +12,11 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from ledgerd.node.calls.passports import IdentitySigner, find_proof, parse_passports
-from ledgerd.node.calls.stir_certificates import is_signed_with
+from ledgerd.call_verification.passports import IdentitySigner, find_proof, parse_passports
+from ledgerd.call_verification.stir_certificates import is_signed_with
 from tests.integration.opensips_kit import Exchange, Program, free_udp_port, modules, ping_proxy
 from tests.integration.proxy_kit import Caller, Message
-from tests.stir_kit import Holder, make_root
+from tests.kits.stir_kit import Holder, make_root
 
 FOLDER = modules()
 pytestmark = [

@@ -17,12 +17,12 @@ from siplab.programs import free_udp_port, start_kamailio
 from siplab.sink import Sink
 from siplab.sip import Dialog, Endpoint, Message, new_branch, reply
 
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.platforms.questions import LOST_CALL
-from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.questions import LOST_CALL
+from ledgerd.cdr.platforms.registry import Adapters
 from tests.integration.opensips_kit import modules, opensips_in, release
 from tests.integration.proxy_kit import CONFIG, NEEDS_PROGRAMS
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = NEEDS_PROGRAMS
 

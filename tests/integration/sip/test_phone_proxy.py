@@ -37,8 +37,8 @@ from tests.integration.proxy_kit import (
     sdp,
 )
 from tests.integration.stub_node import TOKEN, StubNode
-from tests.manual import read_page
-from tests.waiting import until
+from tests.kits.manual import read_page
+from tests.kits.waiting import until
 
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # isort: skip - proxy_kit says where it is
 

@@ -21,15 +21,15 @@ from unittest import mock
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.agent.discovery.source_finder import find_call_source
+from ledgerd.agent.sources.erasure.file_erasure import IN_DIALOGS, FileErasure
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.cdr.platforms.questions import LOST_CALL, TIMED_OUT
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.proxy_files import create_proxy_files
-from ledgerd.intake.agent.discovery.source_finder import find_call_source
-from ledgerd.intake.agent.inputs.erasure.file_erasure import IN_DIALOGS, FileErasure
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.cdr.platforms.questions import LOST_CALL, TIMED_OUT
-from ledgerd.intake.cdr.platforms.registry import Adapters
 from tests.integration.opensips_kit import OpenSips, modules
 from tests.integration.proxy_kit import ANSWERS, CALLER, NEEDS_PROGRAMS, Proxy
-from tests.waiting import until
+from tests.kits.waiting import until
 
 # isort: split
 from siplab.calls import NEVER_ANSWERS, Exchange

@@ -12,7 +12,7 @@ from harness.warm_start import run_program
 
 from tests.integration.cluster_kit import get, running_cluster
 from tests.integration.sip.kit import needs_programs, run_lab, worst_observer
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 def records_of(node: LocalNode, *, token: str = "") -> list[dict]:

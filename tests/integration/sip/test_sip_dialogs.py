@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from ledger.models.tables import CODECS
-from ledgerd.intake.cdr.builder import CarrierProfile, build_record, fresh_salts
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.records.builder import CarrierProfile, build_record, fresh_salts
 from tests.integration.proxy_kit import (
     ANSWERS,
     ASKS_PASSWORD,

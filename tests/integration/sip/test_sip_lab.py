@@ -26,10 +26,10 @@ from siplab.sip import LabError
 from ledger.cdr import CallRecord, Observer, ReleasedBy
 from ledger.codec import decode, encode
 from ledger.models import rtpengine10_mos
-from ledgerd.intake.cdr.builder import CarrierProfile, build_record, fresh_salts
-from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.records.builder import CarrierProfile, build_record, fresh_salts
 from tests.integration.sip.kit import SCRIPT, needs_programs, quality_of, run_lab, worst_observer
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 # One worker plays the lab, once, for all of these tests.
 pytestmark = pytest.mark.xdist_group("sip-lab")

@@ -25,7 +25,7 @@ sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 from demos.day.chain import differences, read_chain
 from siplab.load import INVITE_CSEQ, Load, Proxy, is_installed, make_calls, running_proxy
 
-from tests.waiting import until
+from tests.kits.waiting import until
 
 WAIT_S = 120.0
 

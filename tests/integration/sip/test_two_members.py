@@ -19,12 +19,12 @@ from siplab.scripted_audio import AudioScript, Span
 from siplab.scripted_calls import CallScript, place_call
 from siplab.sip import Caller
 
-from ledgerd.levels.tally import date_of
-from tests import waiting
+from ledgerd.governance.levels.tally import date_of
 from tests.integration.cluster_kit import running_cluster, wall_ms
 from tests.integration.node.api.pairs.pairs_kit import KAMAILIO, ctl, wait_for_setup
 from tests.integration.proxy_kit import NEEDS_PROGRAMS
 from tests.integration.sip.heard_calls_kit import own_places
+from tests.kits import waiting
 
 pytestmark = NEEDS_PROGRAMS
 

@@ -14,10 +14,10 @@ import aiohttp
 import phonenumbers
 import pytest
 
-from ledgerd.intake.cdr.builder import private_fields
-from ledgerd.intake.cdr.platforms.kamailio.adapter import parse_cdr
+from ledgerd.call_verification.revoked_certificates import Revocation, RevokedCertificates, link_id
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.node.api.phone_proxy import PhoneProxy
-from ledgerd.node.calls.revoked_certificates import Revocation, RevokedCertificates, link_id
+from ledgerd.records.builder import private_fields
 from tests.integration.proxy_kit import (
     ANSWERS,
     CALLER,
@@ -49,7 +49,7 @@ from tests.integration.sip.test_phone_proxy import (
     pytestmark,
 )
 from tests.integration.stub_node import TOKEN, StubNode
-from tests.waiting import until
+from tests.kits.waiting import until
 
 __all__ = ["pytestmark"]
 

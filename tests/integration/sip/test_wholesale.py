@@ -22,7 +22,7 @@ from tests.integration.proxy_kit import NEEDS_PROGRAMS
 from tests.integration.service.whole_way_kit import Service, until
 from tests.integration.sip.wholesale_kit import RING_MS, calls_placed
 from tests.integration.sip.wholesale_model import CALLS, CUSTOMERS, GATEWAYS, Account, Trunk, expected_accounts
-from tests.service_kit import Served, serving
+from tests.kits.service_kit import Served, serving
 from tests.virtual.machine import virtual_machine
 
 pytestmark = [

@@ -15,7 +15,7 @@ from siplab.sip import Dialog, Endpoint, Message, new_branch, reply, uri_of
 
 from tests.integration.proxy_kit import CONFIG
 from tests.integration.sip.wholesale_model import CALLS, CUSTOMERS, GATEWAYS, SILENT, WITH_REINVITE, WITHOUT_ACK, Trunk
-from tests.manual import read_section
+from tests.kits.manual import read_section
 
 GUIDE = read_section("kamailio", "Failover")
 RING_MS = 500

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.upgrades.steps import convert_directory
+from ledgerd.carrier.upgrades.steps import convert_directory
 
 
 def convert_until(home, last_sync):

@@ -9,8 +9,8 @@ import sys
 import pytest
 from harness.earlier_releases import RELEASES, ROOT, python_of
 
-from tests.schema_kit import check_schemas
-from tests.unpacking import install_release
+from tests.kits.schema_kit import check_schemas
+from tests.kits.unpacking import install_release
 
 OPEN_STORES = r"""
 import importlib, pathlib, re, sys
@@ -28,9 +28,8 @@ find_class("Outbox")(vault)
 find_class("PendingDocuments")(vault)
 vault.close()
 find_class("TableProgress")(directory / "switch.cdr.sqlite", "cdr").close()
-convert = []
-if pathlib.Path("ledgerd/upgrades/settlement_database.py").exists():
-    convert.append(importlib.import_module("ledgerd.upgrades.settlement_database").convert_database)
+converters = pathlib.Path("ledgerd").glob("**/upgrades/settlement_database.py")
+convert = [importlib.import_module(".".join(path.with_suffix("").parts)).convert_database for path in converters]
 for chain in ("shared", "own"):
     (directory / chain).mkdir(exist_ok=True)
     calls = find_class("CallDatabase")(directory / chain / "calls.duckdb", bytes(32), "alpha", 0, *convert)

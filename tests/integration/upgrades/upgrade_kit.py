@@ -26,9 +26,9 @@ from tests.integration.legs.kit import (
     make_calls,
 )
 from tests.integration.service.whole_way_kit import until, until_equal
-from tests.unpacking import install_release
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import WAIT_S
 from tests.virtual.machine import virtual_machine
-from tests.waiting import WAIT_S
 
 CALLS = make_calls(10, REAL_DAY)
 EARLIER = CALLS[:7]

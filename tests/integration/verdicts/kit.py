@@ -25,9 +25,9 @@ from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
 from ledgerd.cli.verify.auditor_files import read_checkpoint
-from ledgerd.intake.config.options import load_config
 from ledgerd.node.programs.ledgerd import running_node
 from ledgerd.remote import Client
+from ledgerd.setup.config.options import load_config
 from tests.integration.legs.kit import upload
 from tests.integration.service.billing_model import Call
 from tests.integration.service.whole_way_kit import TwoServices, until

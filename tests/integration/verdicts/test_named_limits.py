@@ -9,11 +9,11 @@ from unittest.mock import patch
 import pytest
 
 from ledger.errors import StoreError
+from ledgerd.backup import whole_backup
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.backoffice.payments import anchoring
 from ledgerd.carrier.upkeep.standby.follower import try_update
 from ledgerd.doctor.standby_findings import examine_standby
-from ledgerd.node.backup import whole_backup
 from tests.integration.verdicts.kit import ADDRESSES, ERASED, OWN, PERSON, age, remove, run, succeed, world
 
 __all__ = ["world"]

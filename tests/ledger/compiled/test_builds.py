@@ -17,8 +17,8 @@ from msgspec import Meta
 from ledger import compiled, view_generator
 from ledger.batch_crypto import sha256_each
 from ledger.compiled import SOURCES, STAMP
+from tests.kits.project_files import ROOT
 from tests.ledger.compiled.kit import needs_compiled
-from tests.project_files import ROOT
 
 REPORT = """
 import sys

@@ -33,11 +33,11 @@ from ledgerd.cli.common.formatting import (
 )
 from ledgerd.cli.common.output import flatten, format_cell, print_columns, print_facts
 from ledgerd.cli.ctl.submit import parse_documents, print_summary, refuse_kamailio
-from ledgerd.intake.config.energy_options import parse_energy_profile
-from ledgerd.intake.config.options import NodeConfig, load_config
 from ledgerd.node.core.node_keys import read_transparency_log_key
 from ledgerd.remote import ApiFault, Client, problem_message, read_events, response_fault
 from ledgerd.setup.cluster import make_cluster
+from ledgerd.setup.config.energy_options import parse_energy_profile
+from ledgerd.setup.config.options import NodeConfig, load_config
 from ledgerd.setup.development import make_development_chain
 from ledgerd.setup.founding import Founder, make_genesis, parse_public_key
 from tests.ledger.ledger_samples import make_record

@@ -29,12 +29,12 @@ SERVICES = {"aiohttp", "structlog", "rich", "pygments", "prometheus_client"}
     [
         (
             "ledgerd --genesis missing",
-            {"ledgerd.node.api.app", "ledgerd.intake.agent.agent"},
+            {"ledgerd.node.api.app", "ledgerd.agent.agent"},
             BY_NO_SERVICE,
         ),
         (
             "ledger_agent run",
-            {"ledgerd.intake.agent.agent"},
+            {"ledgerd.agent.agent"},
             BY_NO_SERVICE | {"consensus", "ledgerd.node.core.monitoring.node_status", "ledgerd.node.api"},
         ),
         (
@@ -45,12 +45,12 @@ SERVICES = {"aiohttp", "structlog", "rich", "pygments", "prometheus_client"}
         (
             "ledgerctl tail --node missing",
             {"ledgerd.remote"},
-            SERVICES | {"consensus", "ledgerd.intake.cdr", "ledgerd.node.programs", "ledgerd.node.service"},
+            SERVICES | {"consensus", "ledgerd.cdr", "ledgerd.node.programs", "ledgerd.node.service"},
         ),
         (
             "ledger_verify chain missing",
             {"ledgerd.audit.chain.verify"},
-            SERVICES | {"p2p", "ledgerd.intake.cdr", "ledgerd.node.programs", "ledgerd.node.service"},
+            SERVICES | {"p2p", "ledgerd.cdr", "ledgerd.node.programs", "ledgerd.node.service"},
         ),
     ],
 )

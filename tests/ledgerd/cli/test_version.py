@@ -15,7 +15,7 @@ from ledgerd.cli import ledgerctl, ledgerd
 from ledgerd.cli.agent import agent
 from ledgerd.cli.settle import settle
 from ledgerd.cli.verify import verify
-from tests.project_files import ROOT
+from tests.kits.project_files import ROOT
 
 
 @pytest.mark.parametrize("command", [ledgerd, ledgerctl, agent, verify, settle])

@@ -9,7 +9,7 @@ import pytest
 
 import ledgerd
 from ledgerd.client import errors
-from tests.project_files import ROOT
+from tests.kits.project_files import ROOT
 
 PAGE = (ROOT / "docs" / "develop" / "client.md").read_text()
 

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from ledgerd import commands
-from tests.project_files import PACKAGES, ROOT
+from tests.kits.project_files import PACKAGES, ROOT
 
 
 def test_commands_module_lists_every_package_except_ledgerd() -> None:

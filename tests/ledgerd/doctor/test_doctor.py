@@ -18,8 +18,11 @@ from typer.testing import CliRunner
 
 from ledger.block import EMPTY_TOTALS, Certificate, CertificatePart, Header, SealedHeader
 from ledger.errors import EncodingError
+from ledgerd.agent.sources.source_gaps import SourceGap
+from ledgerd.agent.sources.source_states import SourceState
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.disk_usage import DiskUsage
+from ledgerd.base.runtime.scrubber import ScrubStatus
 from ledgerd.base.schemas.governance import (
     AllowanceUse,
     CurrentVotingSet,
@@ -62,14 +65,11 @@ from ledgerd.doctor.answers import (
 from ledgerd.doctor.examine import examine, findings_of_agent
 from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, bytes_text, duration_text, worst_level
 from ledgerd.doctor.link_findings import check_endpoint
-from ledgerd.intake.agent.inputs.source_gaps import SourceGap
-from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from ledgerd.node.core.monitoring.slow_votes import SlowVotes
-from ledgerd.node.core.scrubber import ScrubStatus
 from p2p.links import LinkReport
-from tests.manual import read_page, read_section
+from tests.kits.manual import read_page, read_section
 
 
 def answer_of(kind, **fields):

@@ -10,10 +10,10 @@ from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.billing.books.facts import BilledPeriod
 from ledgerd.carrier.billing.books.requests import PaymentRequest
+from ledgerd.carrier.upgrades.steps import convert_directory
 from ledgerd.doctor.file_findings import examine_files
 from ledgerd.rating.periods import parse_period_days
-from ledgerd.upgrades.steps import convert_directory
-from tests.carrier_kit import make_carrier
+from tests.kits.carrier_kit import make_carrier
 from tests.ledgerd.carrier.billing.books.kit import Books
 from tests.ledgerd.carrier.billing.books.test_entries import RELEASED
 

@@ -11,17 +11,17 @@ from ledger.pair_links import direction_keys, pair_key_of
 from ledger.rules.ruleset import RuleSet
 from ledger.transaction import make_transaction, tx_id_of
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.intake.agent.building.build_results import BuiltRecord
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
-from ledgerd.intake.agent.building.record_builder import AwaitedRecord, ChainRules, RecordBuilder
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.cdr.pair_linker import PairTrunk
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
-from ledgerd.intake.vault.pair_settings import PairSettings, Period
+from ledgerd.agent.building.build_results import BuiltRecord
+from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.building.record_builder import AwaitedRecord, ChainRules, RecordBuilder
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.pairs.call_records import PairKeys, read_member_records
 from ledgerd.pairs.comparison import MemberCalls, compare_calls
-from tests.ledgerd.intake.agent.agent_kit import GENESIS
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.records.partners.pair_linker import PairTrunk
+from ledgerd.records.sensitive_calls import SensitiveCallDetector
+from ledgerd.records.vault.pair_settings import PairSettings, Period
+from tests.ledgerd.agent.agent_kit import GENESIS
 
 CHAIN_ID = bytes(range(32))
 START_MS = (GENESIS.genesis_time_ms // DAY_MS + 2) * DAY_MS - 150_000

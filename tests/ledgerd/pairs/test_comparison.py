@@ -6,12 +6,12 @@ from harness.interconnect_calls import NETWORKS, address_of, media_fields
 from ledger.cdr import read_record
 from ledger.partner_references import ReferenceSecret
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.intake.cdr.pair_linker import PairTrunk
-from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
-from ledgerd.intake.vault.pair_settings import Period
 from ledgerd.pairs.advice import advise_on_calls
 from ledgerd.pairs.call_records import find_marked_calls
 from ledgerd.pairs.counts import CallCounts, describe_call
+from ledgerd.records.partners.pair_linker import PairTrunk
+from ledgerd.records.partners.partner_references import PartnerReferences, parse_partners
+from ledgerd.records.vault.pair_settings import Period
 from tests.ledgerd.pairs.pair_kit import NOW_MS, START_MS, Member
 
 AT_ALPHA = {"src_ip": address_of(""), "dst_ip": address_of("beta")}

@@ -3,8 +3,8 @@
 import pytest
 
 from ledger.crypto import PrivateKey
-from ledgerd.intake.vault.pair_settings import Period
 from ledgerd.pairs.notices import SLOTS, Slot, make_notices, read_notice, read_periods
+from ledgerd.records.vault.pair_settings import Period
 from p2p.limits import NOTICE_BYTES_MAX
 
 PUBLIC_KEY = PrivateKey.from_seed(b"pair").public_key

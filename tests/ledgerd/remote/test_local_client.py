@@ -10,17 +10,17 @@ from types import SimpleNamespace
 import pytest
 from aiohttp import web
 
+from ledgerd.agent.delivery.node_client import LocalNode
 from ledgerd.base.http.access import Tokens, host_check_middleware
 from ledgerd.base.http.errors import Overloaded
 from ledgerd.base.http.json_responses import json_response, problem_middleware
 from ledgerd.base.http.local_api import LOCAL_API, LocalApi
 from ledgerd.base.http.request_bodies import BODY_MEMORY, BodyMemory, read_body
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.intake.agent.delivery.node_client import LocalNode
-from ledgerd.intake.config.options import Address
 from ledgerd.node.programs.ledgerd import serve_app
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.local_client import LocalClient
+from ledgerd.setup.config.options import Address
 
 pytestmark = pytest.mark.usefixtures("virtual_machine")
 BODY_BYTES_MAX = 1_000_000

@@ -8,8 +8,8 @@ import pytest
 from harness.cluster_members import add_member_node
 
 from ledger.errors import ConfigError
-from ledgerd.intake.config.options import load_config
 from ledgerd.setup.cluster import make_cluster
+from ledgerd.setup.config.options import load_config
 
 
 def test_added_member_node_is_configured_to_join_the_cluster(tmp_path: Path) -> None:

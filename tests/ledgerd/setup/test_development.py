@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.election import founding_state
 from ledger.genesis import VERSION_SHARED, chain_id_of, genesis_from_json
 from ledger.rules.ruleset import default_rule_set_pin
-from ledgerd.intake.config.options import NodeConfig
+from ledgerd.setup.config.options import NodeConfig
 from ledgerd.setup.development import make_development_chain, newest_version_decision
 
 ROOT = Path(__file__).parents[3]

@@ -16,7 +16,7 @@ from ledgerd.base.http.access import Bearer
 from ledgerd.base.http.errors import Forbidden, Unauthorized
 from ledgerd.base.runtime.keyfile import ROLES, with_included_roles
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.intake.config.option_values import convert_table
+from ledgerd.setup.config.option_values import convert_table
 
 NAME_CHARACTERS_MAX: Final = 512
 """An OpenID Connect subject may have 255 characters, and a proxy may add its issuer."""

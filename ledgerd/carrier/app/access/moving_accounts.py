@@ -19,8 +19,8 @@ from ledgerd.carrier.billing.accounts.former_vaults import open_vault
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.service.carrier_service import SERVICE
 from ledgerd.carrier.service.former_chains import POLL_S
-from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.records.agent_vault_search import RESPONSE_CALLS_MAX, find_calls
+from ledgerd.records.vault.vault import Vault
 
 WAIT_S: Final = 30.0
 _FORMER_CURSOR: Final = "former:"

@@ -19,6 +19,8 @@ from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.tasks import wait_for_event
+from ledgerd.call_verification.alarms import Alarm as CallAlarm
+from ledgerd.call_verification.fraud.countries import country_code_of
 from ledgerd.carrier.assurance.alarms.views import describe_alarm
 from ledgerd.carrier.assurance.detectors.alarm_log import Alarm, update_alarms
 from ledgerd.carrier.assurance.detectors.credit import (
@@ -38,8 +40,6 @@ from ledgerd.carrier.assurance.traffic.service.traffic_upkeep import TrafficServ
 from ledgerd.carrier.backoffice.payments.money import MoneyKeeper
 from ledgerd.carrier.billing.accounts.alerts import AlertSender
 from ledgerd.carrier.service.carrier_service import CarrierService
-from ledgerd.node.calls.alarms import Alarm as CallAlarm
-from ledgerd.node.calls.fraud.countries import country_code_of
 from ledgerd.rating.periods import format_day
 
 POLL_S: Final = 35.0

@@ -23,8 +23,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 
+from ledgerd.call_verification.fraud.detector_types import SURPRISE_MIN
 from ledgerd.carrier.assurance.detectors.symptoms import FEWER_FAILURES, Symptom, Tally
-from ledgerd.node.calls.fraud.detector_types import SURPRISE_MIN
 
 ATTEMPTS_MIN: Final = 15
 CONFIRMED_SURPRISE_MIN: Final = 3.5

@@ -11,6 +11,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
+from ledgerd.call_verification.fraud.false_answers import FALSE_ANSWERS
+from ledgerd.call_verification.fraud.robocalls import COLD_CALLS
 from ledgerd.carrier.assurance.detectors.findings import CURRENT_MS, AlarmFinding, Calls
 from ledgerd.carrier.assurance.detectors.fraud_patterns import find_cold_calls
 from ledgerd.carrier.assurance.detectors.fraud_signs import FRAUD_KINDS
@@ -22,8 +24,6 @@ from ledgerd.carrier.assurance.detectors.route_quality import MOS_DROP, RouteQua
 from ledgerd.carrier.assurance.detectors.silence import SILENT_TRUNK, SilenceDetector, TrunkHistory
 from ledgerd.carrier.assurance.detectors.spending import UNUSUAL_SPENDING, SpendingDetector
 from ledgerd.carrier.assurance.detectors.symptoms import ASR_DROP
-from ledgerd.node.calls.fraud.false_answers import FALSE_ANSWERS
-from ledgerd.node.calls.fraud.robocalls import COLD_CALLS
 
 RELEARN_MS: Final = 12 * HOUR_MS
 LATE_SHARE: Final = 0.0001

@@ -6,6 +6,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from ledger.util.time_units import HOUR_MS
+from ledgerd.call_verification.fraud.false_answers import FALSE_ANSWERS
+from ledgerd.call_verification.fraud.irsf import DEAR_NUMBERS, LONG_CALLS
+from ledgerd.call_verification.fraud.robocalls import COLD_CALLS
+from ledgerd.call_verification.fraud.wangiri import CALL_BACKS
 from ledgerd.carrier.assurance.detectors.findings import (
     AMOUNT,
     CURRENCY,
@@ -16,10 +20,6 @@ from ledgerd.carrier.assurance.detectors.findings import (
     describe_customer,
 )
 from ledgerd.carrier.assurance.detectors.silence import TrunkHistory
-from ledgerd.node.calls.fraud.false_answers import FALSE_ANSWERS
-from ledgerd.node.calls.fraud.irsf import DEAR_NUMBERS, LONG_CALLS
-from ledgerd.node.calls.fraud.robocalls import COLD_CALLS
-from ledgerd.node.calls.fraud.wangiri import CALL_BACKS
 
 TITLES: Final = {
     DEAR_NUMBERS: "Possible revenue share fraud",

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.call_verification.fraud.irsf import DEAR_NUMBERS, LONG_CALLS
+from ledgerd.call_verification.fraud.wangiri import CALL_BACKS
 from ledgerd.carrier.assurance.detectors.findings import Calls
 from ledgerd.carrier.assurance.detectors.scope_calls import Answer, Scope, ScopeSums, read_busy_answers, read_sums
-from ledgerd.node.calls.fraud.irsf import DEAR_NUMBERS, LONG_CALLS
-from ledgerd.node.calls.fraud.wangiri import CALL_BACKS
 
 FRAUD_KINDS: Final = frozenset({DEAR_NUMBERS, LONG_CALLS, CALL_BACKS})
 SHARED_EUROS_PER_MINUTE: Final = 0.08

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
+from ledgerd.call_verification.fraud.baseline import surprise_of_share
+from ledgerd.call_verification.fraud.false_answers import FALSE_ANSWERS
 from ledgerd.carrier.assurance.detectors.history_sums import OUTCOMES
-from ledgerd.node.calls.fraud.baseline import surprise_of_share
-from ledgerd.node.calls.fraud.false_answers import FALSE_ANSWERS
 
 ASR_DROP: Final = "asr-drop"
 VARIATION: Final = 0.9

@@ -16,9 +16,6 @@ from ledgerd.carrier.billing.terms.call_prices import account_rates
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.service.uploads.job_process import Progress, ShowProgress
 from ledgerd.file_checks.calls.products import PRODUCT_COLUMN, product_prefix
-from ledgerd.intake.cdr.call_routes import decode_routes
-from ledgerd.intake.vault.call_destinations import read_lrn
-from ledgerd.intake.vault.vault import RecordPosition, Vault
 from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.periods import parse_period_days
@@ -26,6 +23,9 @@ from ledgerd.rating.schedule.met_conditions import NUMBER_DIGITS
 from ledgerd.rating.schedule.rate_export import write_rate_table
 from ledgerd.rating.schedule.rates import OUTGOING, Tariff, Upload
 from ledgerd.rating.schedule.tariff_rates import TariffRates
+from ledgerd.records.partners.call_routes import decode_routes
+from ledgerd.records.vault.call_destinations import read_lrn
+from ledgerd.records.vault.vault import RecordPosition, Vault
 
 CALLS_MAX: Final = 2_000_000
 """With more calls than this in an account, the user has to name the period."""

@@ -67,13 +67,13 @@ from ledgerd.file_checks.web.controls import page_controls
 from ledgerd.file_checks.web.messages import Findings, Outcome, Question, ShortText, WritePackage
 from ledgerd.file_checks.web.open_checks import RUN_MINUTES_MAX, choose_file_name
 from ledgerd.file_checks.web.wording import page_error
-from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.views import find_transaction
 from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.decks.deck_guesses import RATE_UNIT
 from ledgerd.rating.decks.rate_table import RateTable
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import EPOCH, format_day, format_period
+from ledgerd.records.vault.vault import Vault
 
 SYNC_WAIT_S: Final = 20.0
 SCHEDULED_DAYS: Final = 370

@@ -9,6 +9,8 @@ from typing import Final
 
 from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import DISCARDED, DISCARDED_UNDATED, read_call_counts
+from ledgerd.agent.sources.watched_files import parse_since
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.assurance.invoices.account_files import CallTimes
@@ -20,10 +22,8 @@ from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.messages import Answer, Question
-from ledgerd.intake.agent.call_counts import DISCARDED, DISCARDED_UNDATED, read_call_counts
-from ledgerd.intake.agent.inputs.watched_files import parse_since
-from ledgerd.intake.config.options import read_toml
 from ledgerd.rating.periods import format_day
+from ledgerd.setup.config.options import read_toml
 
 UNUSUAL_INTERVALS: Final = 5
 """Fewer than 1 % of the pauses between random calls last this many mean intervals."""

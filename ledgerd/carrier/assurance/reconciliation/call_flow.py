@@ -15,6 +15,8 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.agent import call_counts
+from ledgerd.agent.call_counts import CallCount
 from ledgerd.carrier.billing.findings import Finding
 from ledgerd.carrier.installation.reconciliation import OUTCOMES, ItemKind, Outcome, ReconciledDay, Size
 from ledgerd.carrier.mediation.routed_calls.held_calls import HeldGroup
@@ -26,8 +28,6 @@ from ledgerd.carrier.mediation.trunks.missing_sides.expired_calls import Expired
 from ledgerd.carrier.mediation.trunks.missing_sides.single_legs import LoneLegs
 from ledgerd.carrier.mediation.trunks.open_moves import MoveGroup
 from ledgerd.carrier.service.chain_calls import PASSING_MS, ChainCalls
-from ledgerd.intake.agent import call_counts
-from ledgerd.intake.agent.call_counts import CallCount
 from ledgerd.rating.periods import Days, format_day
 
 NAMED_PARTNERS_MAX: Final = 3

@@ -19,7 +19,7 @@ from ledgerd.carrier.assurance.traffic.figures import TrafficFigures, figures_of
 from ledgerd.carrier.assurance.traffic.selection import Selection
 from ledgerd.carrier.assurance.traffic.sums import ADDED, DIMENSIONS, KEPT_APART, SIDES, UNSUMMED, moves_sql, table_for
 from ledgerd.carrier.assurance.traffic.table import TrafficTable
-from ledgerd.levels.energy_report import EnergyByMethod
+from ledgerd.governance.levels.energy_report import EnergyByMethod
 from ledgerd.rating.periods import format_day
 
 Interval = Literal["hour", "day", "month"]

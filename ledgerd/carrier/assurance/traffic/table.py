@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 from ledger.errors import StoreError
 from ledger.storage.durable_files import disk_errors, is_directory
 from ledger.util.time_units import DAY_MS
+from ledgerd.backup.installation import TRAFFIC_FILES
 from ledgerd.base.tables.sql import quote_sql
 from ledgerd.carrier.assurance.detectors.history_sums import HISTORY_SUMS, history_sql
 from ledgerd.carrier.assurance.traffic.instances import MEMORY_MIB, Workspace, connect
@@ -30,7 +31,6 @@ from ledgerd.carrier.assurance.traffic.spellings import Spellings
 from ledgerd.carrier.assurance.traffic.sums import SUM_TABLES, UNSUMMED, current_sql, losses_sql, moves_sql, summing_sql
 from ledgerd.carrier.billing.legs.call_database import BLOCK_BYTES
 from ledgerd.carrier.billing.legs.damaged_database import first_line, is_damage
-from ledgerd.node.backup.installation import TRAFFIC_FILES
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -20,11 +20,11 @@ from ledgerd.carrier.audit.findings import Findings
 from ledgerd.carrier.audit.record_rows import ABSENT, ERASED, FORGED, PROVEN, RecordRow
 from ledgerd.carrier.audit.references import References
 from ledgerd.carrier.audit.sources import ChainFiles
-from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
-from ledgerd.intake.cdr.ported_numbers import read_lrn_at
-from ledgerd.intake.cdr.route_marks import mark_lrn
-from ledgerd.intake.vault.private_parts import PrivateView, leaf_hashes_of
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.ported_numbers import read_lrn_at
+from ledgerd.records.partners.call_routes import CallRoute, decode_routes
+from ledgerd.records.partners.route_marks import mark_lrn
+from ledgerd.records.vault.private_parts import PrivateView, leaf_hashes_of
+from ledgerd.records.vault.vault import Vault
 
 
 class VaultReader:

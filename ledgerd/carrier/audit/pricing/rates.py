@@ -19,11 +19,11 @@ from zlib import crc32
 import msgspec
 
 from ledger.errors import StoreDamaged
+from ledgerd.backup.installation import SCHEDULE_FILE
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.carrier.audit.accounts import Account
 from ledgerd.carrier.audit.pricing.conditions import Conditions, lists_of_callers, met_conditions
 from ledgerd.carrier.audit.units import AMOUNT_PLACES
-from ledgerd.node.backup.installation import SCHEDULE_FILE
 
 RATE_PLACES: Final = 8
 BY_LRN: Final = "lrn"

@@ -30,7 +30,7 @@ from ledgerd.carrier.audit.chains import FinalTransaction
 from ledgerd.carrier.audit.sources import ChainFiles
 from ledgerd.carrier.audit.steps import STATEMENT_DIGEST_TAG, Array, Closing, Details, Statement
 from ledgerd.carrier.audit.units import Days
-from ledgerd.intake.vault.key_files import derive_key
+from ledgerd.records.vault.key_files import derive_key
 
 _NONCE_BYTES = 12
 _SALT_BYTES = 32

@@ -17,6 +17,13 @@ from ledgerd.carrier.backoffice.imports.checks.source_messages import FileSource
 from ledgerd.carrier.backoffice.imports.import_messages import ZONE_QUESTION, ImportJob, ImportReport
 from ledgerd.carrier.backoffice.imports.source_columns import describe_export, describe_refused, with_sample_numbers
 from ledgerd.carrier.backoffice.imports.source_profiles import with_saved_profile
+from ledgerd.cdr.files.document_reader import PIECE_DOCUMENTS, gunzip_reader, read_beginning, read_documents
+from ledgerd.cdr.files.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS, guess_platforms
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.questions import open_questions, settled_choices
 from ledgerd.file_checks.exports.worker import to_documents
@@ -26,13 +33,6 @@ from ledgerd.file_checks.web.controls import Control, page_controls
 from ledgerd.file_checks.web.findings import answers_to
 from ledgerd.file_checks.web.messages import Question
 from ledgerd.file_checks.web.wording import IMPORT_SECTIONS, page_text
-from ledgerd.intake.agent.discovery.platform_guess import ARCHIVE_MAGICS, LOCAL_TIME_PLATFORMS, guess_platforms
-from ledgerd.intake.agent.inputs.document_reader import PIECE_DOCUMENTS, gunzip_reader, read_beginning, read_documents
-from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
-from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.platforms.registry import Adapters
 from ledgerd.rating.decks.deck_choices import NONE
 
 _EXPORT_SETTINGS: Final = (

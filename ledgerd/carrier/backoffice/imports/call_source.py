@@ -26,8 +26,8 @@ from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.sources.source_counts import source_name
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import read_query
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.rows.export_ids import FILE_BITS
 
 _FILES_OF_ROW: Final = "SELECT file FROM file_row WHERE key = ? AND content = ?"
 _SOURCES_OF_HOUR: Final = "SELECT DISTINCT source FROM switch_hour WHERE hour = ? AND file = 0"

@@ -11,11 +11,11 @@ from ledgerd.base.schemas.types import Count, MemberName
 from ledgerd.carrier.backoffice.imports.checks.source_messages import ChargeComparison, FileSource, SavedProfileUse
 from ledgerd.carrier.backoffice.imports.rereading.imported_rows import RowDigest
 from ledgerd.carrier.installation.reconciliation import Size
+from ledgerd.cdr.files.file_summary import CallDoubt, RecordNumbers
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.controls import Control
 from ledgerd.file_checks.web.messages import FileColumns, Question
-from ledgerd.intake.agent.inputs.file_summary import CallDoubt, RecordNumbers
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 
 ZONE_QUESTION: Final = "The times in this file have no time zone. Choose it in the “Time zone” setting."
 

@@ -20,6 +20,8 @@ from msgspec.structs import replace
 
 from ledger.errors import FieldError, StoreDamaged
 from ledger.storage.durable_files import is_present
+from ledgerd.agent.sources.sensitive_documents import remove_sensitive_parties
+from ledgerd.agent.sources.spooler import validate_document
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.backoffice.imports.checks.call_tags import tag_accounts, tag_charges
 from ledgerd.carrier.backoffice.imports.checks.charge_comparison import ChargeCheck, list_notes
@@ -32,13 +34,11 @@ from ledgerd.carrier.mediation.sources.source_counts import source_name
 from ledgerd.carrier.mediation.sources.source_log import source_in
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.uploads.job_process import Progress
-from ledgerd.intake.agent.inputs.file_summary import RecordNumbers
-from ledgerd.intake.agent.inputs.intake import validate_document
-from ledgerd.intake.agent.inputs.sensitive_documents import remove_sensitive_parties
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.platforms.mapping.export_rows import EXPORT
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, decode_call
-from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
+from ledgerd.cdr.files.file_summary import RecordNumbers
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.mapping.export_rows import EXPORT
+from ledgerd.cdr.platforms.parsed_calls import SourceCall, decode_call
+from ledgerd.cdr.rows.export_ids import FILE_BITS
 
 PART_BYTES: Final = 1 << 20
 

@@ -11,6 +11,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, EncodingError, LedgerError
+from ledgerd.agent.dead_letters.causes import cause_of
+from ledgerd.agent.sources.spooler import validate_document
 from ledgerd.carrier.backoffice.imports.call_files import Batches, OpenCallFile, open_call_file
 from ledgerd.carrier.backoffice.imports.checks.source_messages import StatedCharges
 from ledgerd.carrier.backoffice.imports.checks.stated_charges import route_charges
@@ -31,6 +33,12 @@ from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.step_size import READ_BYTES, READ_DOCUMENTS
 from ledgerd.carrier.mediation.sources.switch_names import find_switch_name
 from ledgerd.carrier.service.uploads.job_process import Progress, serve_job
+from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
+from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter, FoundDocument
+from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, Source, SourceCall, encode_call
+from ledgerd.cdr.trunks.assigned import IMPORTED, trunks_of_call
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.exports.stated_columns import (
     CHECKED_ROWS_MAX,
     PREVIEWED_ROWS_MAX,
@@ -40,15 +48,7 @@ from ledgerd.file_checks.exports.stated_columns import (
 )
 from ledgerd.file_checks.web.messages import Question
 from ledgerd.file_checks.web.wording import IMPORT_SECTIONS, page_error
-from ledgerd.intake.agent.dead_letters.causes import cause_of
-from ledgerd.intake.agent.inputs.intake import validate_document
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter, FoundDocument
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
-from ledgerd.intake.cdr.platforms.parsed_calls import CUMULATIVE, Source, SourceCall, encode_call
-from ledgerd.intake.cdr.trunks.assigned import IMPORTED, trunks_of_call
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.records.partners.call_routes import talk_seconds
 
 SAMPLE_CALLS: Final = 10
 TRUNK_SAMPLE_CALLS: Final = 200

@@ -53,11 +53,11 @@ from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.carrier.service.uploads.job_process import run_in_process
 from ledgerd.carrier.service.uploads.routes import UPLOAD_ID, UPLOAD_PATH, UPLOADS, upload_of
 from ledgerd.carrier.service.uploads.uploaded_files import UploadedFile, UploadState
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.parsed_calls import decode_call
+from ledgerd.cdr.redundant_figures import WINDOW_CALLS
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.web.open_checks import choose_file_name
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.platforms.parsed_calls import decode_call
-from ledgerd.intake.cdr.redundant_figures import WINDOW_CALLS
 
 BODY_BYTES_MAX: Final = 65_536
 BACKLOG_MAX: Final = 2 * READ_DOCUMENTS

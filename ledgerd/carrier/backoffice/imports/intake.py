@@ -11,6 +11,12 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
+from ledgerd.agent.http_api import AgentHttpApi
+from ledgerd.agent.program.agent_sources import ConfiguredSources, cdr_source_settings
+from ledgerd.agent.program.ledger_agent import MIB, STOP_S, read_join_timeouts, start_server
+from ledgerd.agent.sources.watches import Watches
+from ledgerd.backup.files_to_copy import BackupParts
+from ledgerd.backup.live_backup import serve_backups
 from ledgerd.base.http.http_server import HttpServer
 from ledgerd.base.runtime.keyfile import Token, read_secret
 from ledgerd.carrier.backoffice.imports.checks.watch_observer import WatchObserver
@@ -21,16 +27,10 @@ from ledgerd.carrier.mediation.router.router import Router, RouterSettings
 from ledgerd.carrier.mediation.workers.hub import WorkerHub
 from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls
 from ledgerd.carrier.service.platform import RunningRouter, latest_final_time_ms, vault_of
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.file_checks.exports.worker import read_export
-from ledgerd.intake.agent.http_api import AgentHttpApi
-from ledgerd.intake.agent.inputs.watches import Watches
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
-from ledgerd.intake.config.options import AgentConfig, parse_address
-from ledgerd.node.backup.files_to_copy import BackupParts
-from ledgerd.node.backup.live_backup import serve_backups
-from ledgerd.node.programs.agent_sources import ConfiguredSources, cdr_source_settings
-from ledgerd.node.programs.ledger_agent import MIB, STOP_S, read_join_timeouts, start_server
+from ledgerd.records.sensitive_calls import parse_sensitive
+from ledgerd.setup.config.options import AgentConfig, parse_address
 
 
 @asynccontextmanager

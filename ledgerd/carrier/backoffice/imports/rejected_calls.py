@@ -20,6 +20,9 @@ from msgspec.structs import replace
 
 from ledger.errors import FieldError
 from ledger.storage.durable_files import is_present
+from ledgerd.agent.call_counts import DISCARDED, DISCARDED_UNDATED, DUPLICATE, RECEIVED, CountChanges
+from ledgerd.agent.dead_letters.causes import cause_of
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
 from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Parameter, Route, file_response
 from ledgerd.base.runtime.clock import now_ms
@@ -38,10 +41,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import layout_of
 from ledgerd.carrier.mediation.router.dead_calls import calls_in
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
-from ledgerd.intake.agent.call_counts import DISCARDED, DISCARDED_UNDATED, DUPLICATE, RECEIVED, CountChanges
-from ledgerd.intake.agent.dead_letters.causes import cause_of
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
-from ledgerd.intake.cdr.call_routes import decode_slip
+from ledgerd.records.partners.call_routes import decode_slip
 
 EXAMPLES_MAX: Final = 3
 RECORDED_COPIES: Final = "possible duplicate that is already recorded"

@@ -15,13 +15,13 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.storage.durable_files import is_present
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.mediation.sources.source_log import source_in
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.rows.export_ids import export_number
 from ledgerd.file_checks.exports.export_file import named_cells_of
 from ledgerd.file_checks.exports.rejections import REJECTION_FIELD, Rejection, traits_of
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.rows.export_ids import export_number
 
 _FILE_NOTE: Final = re.compile(r"\. Import ([0-9a-f]{12})\Z")
 _POSITION: Final = re.compile(r"\b(?:line|row) ([0-9,]+): ")

@@ -17,7 +17,7 @@ from ledgerd.carrier.backoffice.imports.undone_records import RecordFinder
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.sources.file_release import UndoneRecord
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 REASON: Final = "Replaced by a corrected CDR"
 _DIRECTIONS: Final = (INCOMING, OUTGOING)

@@ -19,6 +19,7 @@ from ledgerd.base.tables.csv_rows import split_row
 from ledgerd.base.tables.guesses import Guess, OptionValue
 from ledgerd.base.tables.time_columns import is_empty_time, read_time
 from ledgerd.carrier.backoffice.imports.import_messages import ImportReport
+from ledgerd.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.file_checks.calls.call_file import COLUMN
 from ledgerd.file_checks.calls.partial_records import CALL_ID_CHARACTERS_MIN
 from ledgerd.file_checks.calls.switch_files import OpenTable, Switch, open_source
@@ -29,7 +30,6 @@ from ledgerd.file_checks.web.column_lists import column_lists
 from ledgerd.file_checks.web.controls import FIELDS
 from ledgerd.file_checks.web.messages import ColumnChoice, FileColumns
 from ledgerd.file_checks.web.wording import IMPORT_SECTIONS, page_text
-from ledgerd.intake.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.rating.decks.deck_choices import NONE
 
 SAMPLE_VALUES: Final = 3

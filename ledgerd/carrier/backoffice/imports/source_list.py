@@ -13,6 +13,7 @@ import msgspec
 
 from ledger.storage.durable_files import is_present
 from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.sources.source_states import SourceState
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.backoffice.imports.import_progress import format_file_id
 from ledgerd.carrier.backoffice.imports.source_notes import describe_notes
@@ -21,7 +22,6 @@ from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.sources.file_log import ImportRun, SourceFile, WatchedFile
 from ledgerd.carrier.mediation.sources.kept_files import kept_directory
 from ledgerd.carrier.mediation.sources.source_counts import DAY_HOURS, FileRows, Hours
-from ledgerd.intake.agent.inputs.source_states import SourceState
 from ledgerd.rating.periods import format_day
 
 WATCHED_FILES_MAX: Final = 1_000

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from ledgerd.carrier.billing.findings import list_names
 from ledgerd.carrier.mediation.sources.source_counts import FileRows
+from ledgerd.cdr.files.file_summary import NoteSubject
 from ledgerd.file_checks.exports.stated_columns import PRESET_COLUMNS, UNCOMPARED_PRESETS
-from ledgerd.intake.agent.inputs.file_summary import NoteSubject
 
 _TEXTS: Final[dict[NoteSubject, str]] = {
     "talk_time": "The durations in {files} were taken for talk time. Nothing shows whether they include ringing.",

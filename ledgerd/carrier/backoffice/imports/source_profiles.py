@@ -20,7 +20,7 @@ from ledgerd.carrier.backoffice.imports.import_messages import ImportJob, Import
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.file_checks.verdict.choices import Choices
 from ledgerd.file_checks.verdict.profiles import Profile, format_profile, parse_profile, read_profile
-from ledgerd.intake.vault.reference_secrets import replace_private_file
+from ledgerd.records.vault.reference_secrets import replace_private_file
 
 _PREFIX: Final = "source_"
 """No partner's name has an underscore."""

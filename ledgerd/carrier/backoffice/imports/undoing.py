@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from ledger.errors import ConfigError, FieldError, LedgerError, StoreError
 from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
@@ -44,7 +45,6 @@ from ledgerd.carrier.mediation.sources.file_release import FileRelease, UndoneRe
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
 
 POLL_S: Final = 0.5
 RETRY_S: Final = 5.0

@@ -22,7 +22,7 @@ from ledgerd.carrier.mediation.duplicates.sightings import Sighting
 from ledgerd.carrier.mediation.sources.file_release import UndoneRecord
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.recorded_calls import locate_records, query_calls
-from ledgerd.intake.cdr.call_routes import decode_routes
+from ledgerd.records.partners.call_routes import decode_routes
 
 _QUERY: Final = """SELECT * FROM (
         SELECT partner, place, start_ms - coalesce(shift_ms, 0) AS setup_ms, (talk_ms + 999) // 1000 AS seconds

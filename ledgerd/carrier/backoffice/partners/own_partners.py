@@ -56,8 +56,8 @@ from ledgerd.carrier.installation.own_chains import (
 from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
 from ledgerd.carrier.service.own_chain import RECORD_WINDOW_MS, ensure_own_chain, is_account_removed
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
-from ledgerd.intake.cdr.platforms.local_times import parse_zone
-from ledgerd.intake.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.cdr.trunks.assigned import Trunk
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.periods import format_day
 from ledgerd.rating.schedule.rates import INCOMING, OUTGOING

@@ -24,9 +24,9 @@ from ledgerd.file_checks.verdict.profiles import (
     parse_profile,
     read_profile,
 )
-from ledgerd.intake.vault.reference_secrets import replace_private_file
 from ledgerd.rating.decks.deck_guesses import INCREMENT
 from ledgerd.rating.decks.workbook.origin_conditions import INVALID_CALLER_RATE
+from ledgerd.records.vault.reference_secrets import replace_private_file
 
 UNDECLARED_TERMS: Final = frozenset({INCREMENT, INVALID_CALLER_RATE})
 """The subjects of the questions about what a deck does not say. They neither refuse it nor stop a closing."""

@@ -17,6 +17,7 @@ from ledger.state.anchors import ANCHORS_SINCE, checkpoint_digest
 from ledger.state_entries import AnchorEntry, CarrierCheckpoint, LogRange
 from ledger.storage.durable_files import disk_errors
 from ledger.transaction import Kind
+from ledgerd.backup.books_gap import open_books_gap, read_books_gap
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.ticks import poll_until
@@ -32,7 +33,6 @@ from ledgerd.carrier.installation.checkpoints import (
 from ledgerd.carrier.installation.service_status import ServiceTask
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.service.carrier_service import CarrierService
-from ledgerd.node.backup.books_gap import open_books_gap, read_books_gap
 
 JOB: Final = "anchoring the books"
 POLL_S: Final = 2.0

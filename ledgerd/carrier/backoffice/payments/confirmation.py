@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from ledgerd.backup.books_gap import BooksGap
 from ledgerd.base.http.request_bodies import read_json
 from ledgerd.base.http.routes import Content, Route
 from ledgerd.carrier.backoffice.payments.money_routes import author_of
@@ -18,7 +19,6 @@ from ledgerd.carrier.billing.books.requests import ShortText
 from ledgerd.carrier.installation.activity import ACTOR
 from ledgerd.carrier.installation.books_confirmation import confirm_books
 from ledgerd.carrier.service.carrier_service import SERVICE
-from ledgerd.node.backup.books_gap import BooksGap
 
 
 class BooksConfirmation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -20,9 +20,9 @@ from ledgerd.carrier.backoffice.trunks.samples import (
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.trunks.trunk_views import TrunkPreview
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration, rules_of_declaration
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration, rules_of_declaration
+from ledgerd.records.vault.vault import Vault
 
 SHOWN_CALLS: Final = 5
 SHOWN_IN_DOUBT: Final = 2

@@ -18,14 +18,14 @@ from ledgerd.carrier.mediation.routed_calls.open_sides import PROBLEM_AT
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.trunks.trunk_views import FormatQuestion, OneSidedCalls, ProposedTrunk, TrunkProposals
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direction
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.assigned import Trunk, trunks_of_call
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration, TrunkRule
-from ledgerd.intake.cdr.trunks.detection import DialPlan, detect_plans
-from ledgerd.intake.cdr.trunks.number_formats import VALID, dial_string, fit_of, region_of
-from ledgerd.intake.cdr.trunks.trunk_fields import without_numbers
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direction
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.assigned import Trunk, trunks_of_call
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration, TrunkRule
+from ledgerd.cdr.trunks.detection import DialPlan, detect_plans
+from ledgerd.cdr.trunks.number_formats import VALID, dial_string, fit_of, region_of
+from ledgerd.cdr.trunks.trunk_fields import without_numbers
 
 SOURCES_MAX: Final = 30
 """Trunks are proposed for this many addresses or field values, the busiest first."""

@@ -36,11 +36,11 @@ from ledgerd.carrier.mediation.trunks.trunks_file import (
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input
 from ledgerd.carrier.service.partner_rates import list_tariffs, quote_calls
-from ledgerd.intake.cdr.trunks.assigned import trunks_in
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.intake.cdr.trunks.transfers import Transfer
-from ledgerd.intake.cdr.trunks.trunk_fields import without_numbers
-from ledgerd.intake.cdr.trunks.trunk_lists import PartnerTrunks, TrunkList
+from ledgerd.cdr.trunks.assigned import trunks_in
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.transfers import Transfer
+from ledgerd.cdr.trunks.trunk_fields import without_numbers
+from ledgerd.cdr.trunks.trunk_lists import PartnerTrunks, TrunkList
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 

@@ -11,14 +11,14 @@ from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.recorded_cdrs import CdrRecovery
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.trunks.trunk_views import PricedNumber, SampleCall
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.call_numbers import CalledNumber, NumberReader
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.matching import MatchedTrunks
-from ledgerd.intake.vault.call_destinations import HIDDEN_DIGITS
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_numbers import CalledNumber, NumberReader
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.matching import MatchedTrunks
 from ledgerd.rating.money import format_price
+from ledgerd.records.partners.call_routes import talk_seconds
+from ledgerd.records.vault.call_destinations import HIDDEN_DIGITS
+from ledgerd.records.vault.vault import Vault
 
 RECORDED_CALLS: Final = 300
 """How many of each vault's latest calls are read."""

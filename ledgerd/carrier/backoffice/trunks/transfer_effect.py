@@ -16,10 +16,10 @@ from ledgerd.carrier.backoffice.trunks.samples import RECORDED_CALLS, read_recor
 from ledgerd.carrier.mediation.routed_calls.quotes import PriceCalls, Quote, QuotedCall
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.router import Router
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration, TrunkRule, rules_of_declaration
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration, TrunkRule, rules_of_declaration
 from ledgerd.rating.money import format_total
+from ledgerd.records.partners.call_routes import talk_seconds
+from ledgerd.records.vault.vault import Vault
 
 SEARCHED_CALLS: Final = 5_000
 """How many of each vault's latest calls are searched for those of a transfer that is dated in the past."""

@@ -12,8 +12,8 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.trunk_lists import Assignment, SeenTrunk, TrunkList
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.trunk_lists import Assignment, SeenTrunk, TrunkList
 from ledgerd.remote import ApiFault, Client
 
 _PROBLEMS: Final[dict[int, tuple[str, str]]] = {

@@ -18,9 +18,9 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.journal.own_journal import Move
 from ledgerd.carrier.installation.directory import Chain
 from ledgerd.carrier.mediation.routed_calls.shared_vaults import shared_vault
-from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.vault.call_destinations import CallDestinations, DestinationQuery, find_destinations
-from ledgerd.intake.vault.vault import RoutedRecords, Vault
+from ledgerd.records.partners.partner_references import PartnerReferences
+from ledgerd.records.vault.call_destinations import CallDestinations, DestinationQuery, find_destinations
+from ledgerd.records.vault.vault import RoutedRecords, Vault
 
 STOPPING_S: Final = 20.0
 """How long the agent of a chain whose account has just moved may keep its vault open."""

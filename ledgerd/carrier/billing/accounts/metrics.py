@@ -24,7 +24,7 @@ from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.program_version import program_version
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.sums.overview import read_partner_totals
-from ledgerd.intake.config.options import Address
+from ledgerd.setup.config.options import Address
 
 
 @dataclass(slots=True)

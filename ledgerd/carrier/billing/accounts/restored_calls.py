@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.backup.installation import read_restore_time
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms, TermsChange
-from ledgerd.node.backup.installation import read_restore_time
 from ledgerd.remote import ApiFault, Client
 
 INTERVAL_S: Final = 5.0

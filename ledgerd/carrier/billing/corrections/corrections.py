@@ -39,8 +39,8 @@ from ledgerd.carrier.billing.statements.account_state import AccountState
 from ledgerd.carrier.billing.statements.refusals import raise_first
 from ledgerd.carrier.billing.sums.account_calls import OwnRecord, find_own_records
 from ledgerd.carrier.billing.terms.correction_history import CORRECTION_DAYS_MAX, TALK_MS_MAX
-from ledgerd.intake.cdr.day_keys import key_of_day
 from ledgerd.rating.periods import Days, format_period
+from ledgerd.records.partners.day_keys import key_of_day
 
 RECORDS_MAX: Final = 100_000
 """Largest number of records that one command corrects."""

@@ -33,8 +33,8 @@ from ledgerd.carrier.billing.legs.rereading import EARLY_MS
 from ledgerd.carrier.billing.postings.views import CorrectionView
 from ledgerd.carrier.billing.statements.account_log import AccountLog
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
-from ledgerd.intake.vault.call_destinations import CALLS_MAX
 from ledgerd.rating.periods import Days, format_period
+from ledgerd.records.vault.call_destinations import CALLS_MAX
 from ledgerd.remote.exported_chain import height_since, open_export
 
 

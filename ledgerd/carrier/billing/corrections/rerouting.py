@@ -43,9 +43,9 @@ from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import (
     WithdrawnCall,
 )
 from ledgerd.carrier.mediation.router.route_corrections import RecordedCall, RouteQuery, RouteState
-from ledgerd.intake.vault.call_destinations import CALLS_MAX
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days, format_period
+from ledgerd.records.vault.call_destinations import CALLS_MAX
 from ledgerd.remote import ApiFault, Client
 
 _IF_UNCHANGED: Final = (

@@ -46,6 +46,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from ledger.errors import StoreDamaged, StoreError
 from ledger.state.statements import StatementDigest
 from ledger.storage.durable_files import disk_errors, is_present
+from ledgerd.backup.installation import SCHEDULE_FILE
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.books.bills import Bill
 from ledgerd.carrier.billing.journal import earlier_journals
@@ -69,11 +70,10 @@ from ledgerd.carrier.billing.link_keys import NONCE_BYTES, lock_directory
 from ledgerd.carrier.installation.activity import present_actor
 from ledgerd.carrier.installation.books_log import LogContents, LogEntry, make_entry
 from ledgerd.carrier.installation.own_chains import JOURNAL_DIRECTORY, MOVED_FILE, PARTNER_FILE, Standing
-from ledgerd.intake.vault.key_files import derive_key
-from ledgerd.intake.vault.reference_secrets import replace_private_file
-from ledgerd.node.backup.installation import SCHEDULE_FILE
 from ledgerd.rating.schedule.database import damaged
 from ledgerd.rating.schedule.store import ScheduleStore
+from ledgerd.records.vault.key_files import derive_key
+from ledgerd.records.vault.reference_secrets import replace_private_file
 
 _UPLOAD: Final = "upload-"
 TOTALS: Final = "prices-totals"

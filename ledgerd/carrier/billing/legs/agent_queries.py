@@ -16,7 +16,8 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.carrier.billing.legs.partner_records import TOKEN_BYTES, RecordToMatch, short_token
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
-from ledgerd.intake.vault.call_destinations import (
+from ledgerd.rating.schedule.rates import INCOMING
+from ledgerd.records.vault.call_destinations import (
     CALLS_MAX,
     CLOCK_OFFSET_MS_MAX,
     AllPartiesQuery,
@@ -26,7 +27,6 @@ from ledgerd.intake.vault.call_destinations import (
     DestinationQuery,
     PartiesQuery,
 )
-from ledgerd.rating.schedule.rates import INCOMING
 from ledgerd.remote import ApiFault, Client
 
 NOT_FOUND: Final = 404

@@ -20,8 +20,8 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.billing.legs.leg import Leg
-from ledgerd.intake.vault.schema import PENDING_LEGS_SCHEMA
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.schema import PENDING_LEGS_SCHEMA
+from ledgerd.records.vault.vault import Vault
 
 
 class LeftOut(NamedTuple):

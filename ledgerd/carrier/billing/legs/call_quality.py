@@ -16,7 +16,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.schemas.types import choices
 from ledgerd.carrier.billing.legs.bulk_insert import json_rows
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
-from ledgerd.intake.cdr.platforms.quality.heard_audio import AudioFault
+from ledgerd.cdr.platforms.quality.heard_audio import AudioFault
 from ledgerd.rating.periods import Days, format_period
 
 if TYPE_CHECKING:

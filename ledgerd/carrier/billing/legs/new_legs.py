@@ -19,6 +19,8 @@ from ledger.genesis import Genesis
 from ledger.partner_references import ReferenceSecret
 from ledger.state.transition import block_time_ms
 from ledger.transaction import Kind, Transaction
+from ledgerd.agent.building.build_results import BuiltRecord
+from ledgerd.agent.delivery.outbox import SignedTransaction
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.carrier.billing.journal.own_journal import Move
 from ledgerd.carrier.billing.legs.batches import LegBatch, PendingBatches
@@ -28,10 +30,8 @@ from ledgerd.carrier.billing.legs.new_records import NewRecordReader
 from ledgerd.carrier.billing.legs.worker_legs import TermsCopy
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
-from ledgerd.intake.agent.building.build_results import BuiltRecord
-from ledgerd.intake.agent.delivery.outbox import SignedTransaction
-from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.partners.partner_references import PartnerReferences
+from ledgerd.records.vault.vault import Vault
 
 
 class BlockLegs(NamedTuple):

@@ -26,6 +26,7 @@ from ledger.partner_references import (
     secret_for_references,
 )
 from ledger.util.time_units import DAY_MS, MINUTE_MS, QUARTER_HOUR_MS
+from ledgerd.agent.building.build_results import BuiltRecord
 from ledgerd.carrier.billing.legs.batches import LeftOut, Outcome
 from ledgerd.carrier.billing.legs.called_numbers import HashedCalledNumber
 from ledgerd.carrier.billing.legs.leg import Leg
@@ -34,15 +35,14 @@ from ledgerd.carrier.billing.legs.making import LegMaker
 from ledgerd.carrier.billing.legs.partner_records import TOKEN_BYTES, energy_of, mos_of, short_token
 from ledgerd.carrier.billing.legs.pricing import NumberToRate
 from ledgerd.carrier.billing.legs.transit_margin import transit_key_of
-from ledgerd.intake.agent.building.build_results import BuiltRecord
-from ledgerd.intake.cdr.account_tags import account_tag
-from ledgerd.intake.cdr.call_ids import derive_call_ids
-from ledgerd.intake.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute
-from ledgerd.intake.cdr.day_keys import key_of_day
-from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.cdr.ported_numbers import read_lrn_at
-from ledgerd.intake.vault.call_destinations import shown_digits
+from ledgerd.cdr.ported_numbers import read_lrn_at
 from ledgerd.pairs.tolerances import DUPLICATE_MS
+from ledgerd.records.partners.account_tags import account_tag
+from ledgerd.records.partners.call_ids import derive_call_ids
+from ledgerd.records.partners.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute
+from ledgerd.records.partners.day_keys import key_of_day
+from ledgerd.records.partners.partner_references import PartnerReferences
+from ledgerd.records.vault.call_destinations import shown_digits
 
 _CALLEE, _CALL_ID, _RAW = map(PRIVATE_FIELDS.index, ("callee", "call_id", "raw"))
 _decode_routes: Final = msgspec.json.Decoder(tuple[CallRoute, ...]).decode

@@ -56,11 +56,11 @@ from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.carrier.billing.legs.leg_facts import is_delivered
 from ledgerd.carrier.billing.terms.partner_terms import Reassigned
-from ledgerd.intake.cdr.account_tags import ACCOUNT_TAG_BYTES, account_tag
-from ledgerd.intake.cdr.day_keys import key_of_day
-from ledgerd.intake.cdr.platforms.hangup_causes import TIMER_EXPIRED
-from ledgerd.intake.cdr.platforms.quality.heard_audio import find_audio_fault
+from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
+from ledgerd.cdr.platforms.quality.heard_audio import find_audio_fault
 from ledgerd.pairs.agreement_links import Hashes, open_references
+from ledgerd.records.partners.account_tags import ACCOUNT_TAG_BYTES, account_tag
+from ledgerd.records.partners.day_keys import key_of_day
 
 TOKEN_BYTES: Final = 8
 """How many bytes of each hash in a partner reference are stored. They are enough to tell two carriers' calls apart."""

@@ -14,7 +14,7 @@ from ledgerd.carrier.billing.legs.call_database import FILE_NAME, DatabaseReader
 from ledgerd.carrier.billing.legs.call_quality import merge_quality_sql
 from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
 from ledgerd.carrier.billing.legs.damaged_database import reading_errors
-from ledgerd.intake.cdr.mentions import MentionFinder
+from ledgerd.cdr.mentions import MentionFinder
 
 # The database of a closed chain keeps the format of the release that wrote it.
 _TABLES: Final = """SELECT table_name FROM duckdb_columns() SEMI JOIN duckdb_tables() USING (database_oid, table_oid)

@@ -16,15 +16,15 @@ import msgspec
 
 from ledger.errors import StoreError
 from ledger.partner_references import AgreementStarts, ReferenceSecret
+from ledgerd.agent.building.build_results import BuiltRecord
+from ledgerd.agent.building.worker_pricing import WorkerPricer
 from ledgerd.carrier.billing.legs.leg import Leg
 from ledgerd.carrier.billing.legs.making import LegMaker
 from ledgerd.carrier.billing.legs.new_records import NewRecordReader
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
-from ledgerd.intake.agent.building.build_results import BuiltRecord
-from ledgerd.intake.agent.building.worker_pricing import WorkerPricer
-from ledgerd.intake.cdr.partner_references import PartnerReferences
 from ledgerd.rating.schedule.database import MemoryCopy, export_database
 from ledgerd.rating.schedule.store import Schedule
+from ledgerd.records.partners.partner_references import PartnerReferences
 
 VERSION_BYTES: Final = 8
 SCHEDULE_BYTES_MAX: Final = 256 * 1024 * 1024

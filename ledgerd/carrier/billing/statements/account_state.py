@@ -16,6 +16,7 @@ from ledger.partner_references import ReferenceSecret
 from ledger.state.agreements import pair_of
 from ledger.texts import Command
 from ledger.util.time_units import DAY_MS
+from ledgerd.backup.books_gap import gap_of_settlement
 from ledgerd.base.runtime.clock import STEP_GUARD, format_time, now_ms, system_ms
 from ledgerd.carrier.billing.books.facts import OpenAmount
 from ledgerd.carrier.billing.formats.account_parts import BillingTerms, StatementDetails, default_billing
@@ -38,7 +39,6 @@ from ledgerd.carrier.billing.sums.account_calls import read_calendar
 from ledgerd.carrier.billing.sums.call_sums import Breakdown, CallSums, make_call_groups, read_call_sums
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.installation.reconciliation import OpenItem
-from ledgerd.node.backup.books_gap import gap_of_settlement
 from ledgerd.rating.currencies import PlacesOf, iso_places, two_places
 from ledgerd.rating.periods import Calendar, Days, period_of
 

@@ -30,10 +30,10 @@ from ledgerd.carrier.billing.legs.writer import complete_number, lacks_number
 from ledgerd.carrier.billing.statements.account_state import AccountState
 from ledgerd.carrier.billing.statements.billed_prices import BilledPrices
 from ledgerd.carrier.billing.statements.final_records import FinalRecords
-from ledgerd.intake.cdr.route_marks import NOT_PORTED, mark_route, read_mark
 from ledgerd.pairs.tolerances import DUPLICATE_MS
 from ledgerd.rating.periods import Calendar, runs_of
 from ledgerd.rating.schedule.database import damaged
+from ledgerd.records.partners.route_marks import NOT_PORTED, mark_route, read_mark
 
 WINDOW_LEGS: Final = 10_000
 EDGE_MS: Final = 2 * DUPLICATE_MS

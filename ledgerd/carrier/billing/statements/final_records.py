@@ -31,7 +31,7 @@ from ledgerd.carrier.billing.statements.hourly_parts import HourlyParts, pack, u
 from ledgerd.carrier.billing.statements.sorted_numbers import LocalVault, SortedNumbers
 from ledgerd.carrier.billing.terms.own_account_terms import read_own_terms
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
-from ledgerd.intake.vault.vault import RoutedRecords, Vault
+from ledgerd.records.vault.vault import RoutedRecords, Vault
 from ledgerd.remote.exported_chain import height_since, open_export
 
 BUFFERED_RECORDS: Final = 50_000

@@ -30,7 +30,7 @@ from ledgerd.carrier.billing.statements.unshifted_calls import may_arrive_later
 from ledgerd.carrier.billing.terms.agreed_terms import AgreedTerms
 from ledgerd.carrier.billing.terms.correction_history import CorrectionHistory
 from ledgerd.carrier.billing.terms.own_account_terms import read_own_corrections, read_own_terms
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.governance.governance import TransactionSubmitter
 
 
 class OwnAccountLog(AccountLog):

@@ -22,8 +22,8 @@ from ledger.errors import StoreError
 from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.statements.hourly_parts import HourlyParts, pack, unpack
-from ledgerd.intake.vault.call_destinations import CallDestinations, DestinationQuery
-from ledgerd.intake.vault.vault import RecordPosition, RoutedRecords, Vault
+from ledgerd.records.vault.call_destinations import CallDestinations, DestinationQuery
+from ledgerd.records.vault.vault import RecordPosition, RoutedRecords, Vault
 
 BATCH_RECORDS: Final = 2_000
 """How many records are read at once. New calls wait for the vault meanwhile."""

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledgerd.backup.books_gap import read_books_gap
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.books.biller import Biller
 from ledgerd.carrier.billing.books.bills import Bill, BillRow
@@ -25,7 +26,6 @@ from ledgerd.carrier.billing.statements.account_books import (
 )
 from ledgerd.carrier.billing.statements.account_state import NO_CURRENCY
 from ledgerd.carrier.billing.statements.without_bills.bills import compute_earlier_bills
-from ledgerd.node.backup.books_gap import read_books_gap
 from ledgerd.rating.currencies import format_money
 from ledgerd.rating.periods import Days, format_day, overlaps, parse_period_days
 

@@ -14,7 +14,7 @@ from ledger.texts import Setting, Text
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
-from ledgerd.intake.cdr.platforms.local_times import parse_zone
+from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.periods import EPOCH, is_known_zone
 
 

@@ -15,10 +15,10 @@ from ledgerd.carrier.mediation.duplicates.sightings import End, Passage
 from ledgerd.carrier.mediation.routed_calls.examination import ReadCall
 from ledgerd.carrier.mediation.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.mediation.routed_calls.table import Delivery, Route, RoutingTable
-from ledgerd.intake.cdr.call_routes import CallRoute
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.declarations import TrunkRule
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.declarations import TrunkRule
+from ledgerd.records.partners.call_routes import CallRoute
 
 TRUNK_HASH_BYTES: Final = 2
 

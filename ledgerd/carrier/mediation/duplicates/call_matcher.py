@@ -72,7 +72,7 @@ from ledgerd.carrier.mediation.duplicates.zone_copies import ZoneCopyFinder
 from ledgerd.carrier.mediation.routed_calls.examination import ReadCall
 from ledgerd.carrier.mediation.routed_calls.fingerprint import UNNAMED_EXPORT, Fingerprint, layout_of
 from ledgerd.carrier.mediation.routed_calls.table import Delivery
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 _DIRECTIONS: Final = (INCOMING, OUTGOING)
 """The direction of each side, at the index that stands for it in a ``SideName``."""

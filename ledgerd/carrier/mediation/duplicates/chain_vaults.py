@@ -20,17 +20,17 @@ from ledger.cdr import Leg, call_commitments, record_keys_of_calls
 from ledger.errors import StoreLocked
 from ledger.storage.durable_files import is_present
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.building.build_results import content_hash_input
+from ledgerd.agent.call_counts import DELIVERED, read_call_counts
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.mediation.duplicates.erased_sides import ErasedSides
 from ledgerd.carrier.mediation.routed_calls.shared_vaults import shared_vault
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.agent.building.build_results import content_hash_input
-from ledgerd.intake.agent.call_counts import DELIVERED, read_call_counts
-from ledgerd.intake.cdr.account_tags import commitment_in_account
-from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
-from ledgerd.intake.cdr.joining import ANSWERED_CSEQ
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.joining import ANSWERED_CSEQ
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.records.partners.account_tags import commitment_in_account
+from ledgerd.records.partners.call_routes import CallRoute, decode_routes
+from ledgerd.records.vault.vault import Vault
 
 
 class ChainVault(NamedTuple):

@@ -44,7 +44,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import (
 )
 from ledgerd.carrier.mediation.routed_calls.router_tables import create_tables
 from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import WithdrawnCall
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 _INSERT_ROWS: Final = 90
 _IDENTICAL: Final = "identical calls in layout {}"

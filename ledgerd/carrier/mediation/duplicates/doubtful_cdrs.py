@@ -21,7 +21,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import (
     UNNAMED_EXPORT,
     Fingerprint,
 )
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 BY_CALL_ID: Final = -2
 BY_SOURCE: Final = -1

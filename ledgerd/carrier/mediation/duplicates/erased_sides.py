@@ -25,7 +25,7 @@ from ledgerd.carrier.mediation.duplicates.same_call import (
 )
 from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS, Fingerprint
 from ledgerd.carrier.mediation.routed_calls.table import KEEP_MS
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 
 class ErasedSide(NamedTuple):

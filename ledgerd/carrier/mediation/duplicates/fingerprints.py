@@ -30,13 +30,13 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import (
     Fingerprint,
     first_key_at,
 )
-from ledgerd.intake.cdr.numbers import DIGITS_MIN
-from ledgerd.intake.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.ported_numbers import find_lrn
-from ledgerd.intake.cdr.rows.export_ids import export_number, without_export_id
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.number_formats import dial_string
+from ledgerd.cdr.numbers import DIGITS_MIN
+from ledgerd.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.ported_numbers import find_lrn
+from ledgerd.cdr.rows.export_ids import export_number, without_export_id
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.number_formats import dial_string
 
 IDENTITY_BITS: Final = 16
 """Among the CDRs with one Call-ID. A collision would bill an answered call twice, so it has three further bytes."""

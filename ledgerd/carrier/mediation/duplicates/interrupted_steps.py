@@ -17,7 +17,7 @@ import msgspec
 from ledgerd.carrier.mediation.duplicates.sightings import Passage, decode_passage, encode_passage
 from ledgerd.carrier.mediation.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.mediation.routed_calls.table import Delivery
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 _Cdr = tuple[int, int]
 """The key and the content of a fingerprint."""

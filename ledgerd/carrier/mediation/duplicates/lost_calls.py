@@ -15,9 +15,9 @@ from ledgerd.carrier.mediation.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.mediation.duplicates.fingerprints import make_fingerprints
 from ledgerd.carrier.mediation.routed_calls.fingerprint import KEY_SLOT_BITS, first_key_at
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.platforms.questions import LOST_CALL
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.questions import LOST_CALL
+from ledgerd.cdr.trunks.assigned import trunks_of_call
 
 _PAIRS: Final = (("src_ip", "dst_ip"), ("src_port", "dst_port"), ("from", "to"))
 _OPPOSITE_FIELDS: Final = dict(_PAIRS) | {second: first for first, second in _PAIRS}

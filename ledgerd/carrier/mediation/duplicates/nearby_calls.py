@@ -75,7 +75,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import (
     slots_around,
     source_of,
 )
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 _ZONE_SLOTS: Final = (max(ZONE_SHIFTS_MS) >> NUMBER_SLOT_BITS) + 2
 """How many slots away a copy in another time zone may be."""

@@ -31,7 +31,7 @@ from ledgerd.carrier.mediation.duplicates.sightings import (
     unpack_sighting,
 )
 from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS, UNDONE, Fingerprint, first_key_at
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 ONE_IN: Final = 5
 CALLS_MIN: Final = 20

@@ -68,9 +68,9 @@ from ledgerd.carrier.mediation.routed_calls.examination import ReadCall
 from ledgerd.carrier.mediation.routed_calls.fingerprint import PLATFORM, Fingerprint
 from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.mediation.routed_calls.table import Delivery, Route, RoutingTable
-from ledgerd.intake.cdr.call_routes import CallRoute, talk_seconds
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
-from ledgerd.intake.cdr.rows.export_ids import is_identical_row
+from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.rows.export_ids import is_identical_row
+from ledgerd.records.partners.call_routes import CallRoute, talk_seconds
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,7 +31,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import (
     Fingerprint,
 )
 from ledgerd.carrier.mediation.routed_calls.table import Delivery
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 # From the lowest bit, the column ``identity`` has that hash, a flag for an export, and these three.
 RING_SHIFT: Final = IDENTITY_BITS + 1

@@ -15,9 +15,9 @@ from ledgerd.carrier.mediation.duplicates.same_call import Doubt, is_copy
 from ledgerd.carrier.mediation.routed_calls.examination import ReadCall
 from ledgerd.carrier.mediation.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.cdr.call_routes import CallRoute
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.records.partners.call_routes import CallRoute
 
 Recover = Callable[[bytes, Callable[[SourceCall], bool]], object | None]
 """As ``CdrRecovery.recover``."""

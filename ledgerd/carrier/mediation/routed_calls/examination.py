@@ -14,16 +14,16 @@ from ledger.errors import LedgerError
 from ledgerd.carrier.mediation.routed_calls.open_sides import NUMBER_FORMAT, PROBLEM_AT, OpenSide
 from ledgerd.carrier.mediation.routed_calls.quotes import PriceCalls, Quote, QuotedCall, without_rates
 from ledgerd.carrier.mediation.routed_calls.table import Route, RoutingTable
-from ledgerd.intake.cdr.call_routes import CallRoute, SideOfCall, talk_seconds
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.ported_numbers import COUNTRY, find_lrn
-from ledgerd.intake.cdr.side_figures import SideFigures, find_side_figures
-from ledgerd.intake.cdr.trunks.assigned import Trunk, trunks_of_call
-from ledgerd.intake.cdr.trunks.call_numbers import CalledNumber, NumberReader
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.format_evidence import EvidenceRecorder, FormatEvidence
-from ledgerd.intake.cdr.trunks.matching import MatchKey
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.ported_numbers import COUNTRY, find_lrn
+from ledgerd.cdr.side_figures import SideFigures, find_side_figures
+from ledgerd.cdr.trunks.assigned import Trunk, trunks_of_call
+from ledgerd.cdr.trunks.call_numbers import CalledNumber, NumberReader
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.format_evidence import EvidenceRecorder, FormatEvidence
+from ledgerd.cdr.trunks.matching import MatchKey
+from ledgerd.records.partners.call_routes import CallRoute, SideOfCall, talk_seconds
 
 
 class ReadCall(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
+from ledgerd.cdr.rows.export_ids import FILE_BITS
 
 UNANSWERED: Final = -1
 PLATFORM: Final = 0

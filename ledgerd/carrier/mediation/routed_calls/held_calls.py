@@ -48,6 +48,10 @@ import msgspec
 
 from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.agent import call_counts
+from ledgerd.agent.building.build_results import PreparedRecord
+from ledgerd.agent.building.routed_sides import RoutedSide, SideFate
+from ledgerd.agent.call_counts import CallCount, CountChanges, select_call_counts
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.mediation.routed_calls.manifests import RowFate
 from ledgerd.carrier.mediation.routed_calls.open_sides import (
@@ -62,11 +66,9 @@ from ledgerd.carrier.mediation.routed_calls.open_sides import (
 )
 from ledgerd.carrier.mediation.routed_calls.router_tables import create_tables
 from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS, HOLD_MS, Delivery, make_slip
-from ledgerd.intake.agent import call_counts
-from ledgerd.intake.agent.building.build_results import PreparedRecord
-from ledgerd.intake.agent.building.routed_sides import RoutedSide, SideFate
-from ledgerd.intake.agent.call_counts import CallCount, CountChanges, select_call_counts
-from ledgerd.intake.cdr.call_routes import (
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.format_evidence import FormatEvidence
+from ledgerd.records.partners.call_routes import (
     CallRoute,
     RoutingSlip,
     SideOfCall,
@@ -74,9 +76,7 @@ from ledgerd.intake.cdr.call_routes import (
     encode_routes,
     talk_seconds,
 )
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.format_evidence import FormatEvidence
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 DELIVERED: Final = "delivered"
 WAITING: Final = "waiting"

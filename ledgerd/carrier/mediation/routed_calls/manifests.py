@@ -15,8 +15,8 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from ledger.errors import StoreDamaged
-from ledgerd.intake.agent.building.routed_sides import BatchReceipt
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.agent.building.routed_sides import BatchReceipt
+from ledgerd.records.vault.vault import Vault
 
 RowFate = Literal["delivered", "repeated", "held", "no_partner", "incomplete", "rejected"]
 """``incomplete``: it waits for other rows of its call."""

@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple
 
 from ledger.util.time_units import QUARTER_HOUR_MS
 from ledgerd.carrier.mediation.routed_calls.quotes import Quote
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 Problem = Literal["no_customer", "no_supplier", "number_format"]
 NUMBER_FORMAT: Final = "number_format"

@@ -12,7 +12,7 @@ from ledgerd.carrier.installation.directory_format import not_converted
 from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS, first_key_at
 from ledgerd.carrier.mediation.routed_calls.table import KEEP_MS
 from ledgerd.carrier.mediation.routed_calls.table_list import TABLES
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 
 def create_tables(vault: Vault) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreLocked
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 RETRY_DELAY_S: Final = 0.1
 _LOCK: Final = threading.Lock()

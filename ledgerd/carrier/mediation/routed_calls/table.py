@@ -15,7 +15,16 @@ from msgspec.structs import replace
 
 from ledger.cdr import Leg
 from ledger.util.time_units import DAY_MS
-from ledgerd.intake.cdr.call_routes import (
+from ledgerd.cdr.platforms.amended_rows import has_side_removed
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.assigned import IMPORTED, Trunk
+from ledgerd.cdr.trunks.call_sides import CallSides, parse_cdr
+from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration
+from ledgerd.cdr.trunks.matching import MatchedTrunks
+from ledgerd.cdr.trunks.owners import find_owner
+from ledgerd.records.partners.call_routes import (
     CallRoute,
     RoutingSlip,
     SideOfCall,
@@ -23,16 +32,7 @@ from ledgerd.intake.cdr.call_routes import (
     leg_by_trunks,
     talk_seconds,
 )
-from ledgerd.intake.cdr.partner_references import CallPartners, PartnerReferences, parse_all_trunks
-from ledgerd.intake.cdr.platforms.amended_rows import has_side_removed
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.assigned import IMPORTED, Trunk
-from ledgerd.intake.cdr.trunks.call_sides import CallSides, parse_cdr
-from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration
-from ledgerd.intake.cdr.trunks.matching import MatchedTrunks
-from ledgerd.intake.cdr.trunks.owners import find_owner
+from ledgerd.records.partners.partner_references import CallPartners, PartnerReferences, parse_all_trunks
 
 HOLD_MS: Final = 35 * DAY_MS
 """How long after its arrival any call is held for a trunk that is not assigned. One that may be billed stays longer."""

@@ -10,7 +10,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from ledgerd.carrier.mediation.routed_calls.table import HOLD_MS
-from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER
+from ledgerd.cdr.trunks.past_use import ANY_NUMBER
 
 
 class Copy(Enum):

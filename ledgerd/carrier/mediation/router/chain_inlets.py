@@ -7,12 +7,12 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ledgerd.agent.building.routed_sides import BatchReceipt, RoutedSide
+from ledgerd.agent.spool.frames import HEADER_BYTES, PREPARED, attach_slip
+from ledgerd.agent.spool.spool import GROUP_BYTES_MAX
 from ledgerd.carrier.mediation.routed_calls.held_calls import Documents, RoutedCall
 from ledgerd.carrier.mediation.routed_calls.table import Delivery
-from ledgerd.intake.agent.building.routed_sides import BatchReceipt, RoutedSide
-from ledgerd.intake.agent.spool.frames import HEADER_BYTES, PREPARED, attach_slip
-from ledgerd.intake.agent.spool.spool import GROUP_BYTES_MAX
-from ledgerd.intake.cdr.platforms.parsed_calls import encode_call
+from ledgerd.cdr.platforms.parsed_calls import encode_call
 
 AddDocuments = Callable[[Sequence[tuple[int, bytes]], Sequence[bytes]], Awaitable[None]]
 """Adds ``(kind, document)`` pairs to a chain's spool, with the parsed form of each or b"". Raises StoreError."""

@@ -10,19 +10,19 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
+from ledgerd.agent.call_counts import CallCount
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
+from ledgerd.agent.dead_letters.unbilled_calls import answered_call_of, may_be_call, parse_letter
+from ledgerd.agent.dead_letters.waiting_cdrs import read_waiting_call
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.mediation.duplicates.lost_calls import partners_of_lost_call
 from ledgerd.carrier.mediation.duplicates.same_call import DOUBT
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.agent.call_counts import CallCount
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, letters_file
-from ledgerd.intake.agent.dead_letters.unbilled_calls import answered_call_of, may_be_call, parse_letter
-from ledgerd.intake.agent.dead_letters.waiting_cdrs import read_waiting_call
-from ledgerd.intake.cdr.call_routes import RoutingSlip, decode_slip, talk_seconds
-from ledgerd.intake.cdr.platforms.base import Adapter
-from ledgerd.intake.cdr.platforms.parsed_calls import Source
-from ledgerd.intake.cdr.platforms.questions import LOST_CALL, platform_to_ask
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.parsed_calls import Source
+from ledgerd.cdr.platforms.questions import LOST_CALL, platform_to_ask
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.records.partners.call_routes import RoutingSlip, decode_slip, talk_seconds
 
 
 class WaitingLetter(NamedTuple):

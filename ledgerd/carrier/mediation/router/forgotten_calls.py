@@ -21,6 +21,8 @@ from ledger.cdr import CallRecord, read_records, talk_ms
 from ledger.codec import decode
 from ledger.errors import LedgerError
 from ledger.transaction import Transaction
+from ledgerd.agent import call_counts
+from ledgerd.agent.call_counts import CountChanges
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.spool_gap import read_gap
@@ -38,12 +40,10 @@ from ledgerd.carrier.mediation.router.recovery.erased_cdrs import ErasedCdrs, fi
 from ledgerd.carrier.mediation.sources.source_counts import SourceCounts
 from ledgerd.carrier.mediation.sources.source_log import source_in
 from ledgerd.carrier.mediation.trunks.missing_sides.unheld_sides import RecoveredSide, UnheldSides
-from ledgerd.intake.agent import call_counts
-from ledgerd.intake.agent.call_counts import CountChanges
-from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes, talk_seconds
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.vault.vault import NumberedRecord, Vault, VaultRow
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.records.partners.call_routes import CallRoute, decode_routes, talk_seconds
+from ledgerd.records.vault.vault import NumberedRecord, Vault, VaultRow
 
 STEP_RECORDS: Final = 1_000
 SPOOL_WAIT_MS: Final = 60_000

@@ -19,24 +19,24 @@ from typing import Protocol
 from ledger.emergency_priority import URGENT_RECORDS_MAX, may_be_urgent
 from ledger.errors import StoreError
 from ledger.storage.durable_files import disk_errors
+from ledgerd.agent.agent_service import PURGE_POLL_S, PURGE_S
+from ledgerd.agent.building.build_results import BuiltRecord, RejectedDocument
+from ledgerd.agent.building.routed_sides import BatchReceipt, RoutedSide, SideFate
+from ledgerd.agent.chain_agent import IDLE_S, PACING_MS_MAX, RESUME_POLL_S, AgentSettings, ChainAgent
+from ledgerd.agent.delivery.node_selection import BACKOFF_MS_MAX
+from ledgerd.agent.delivery.outbox import Outbox, SignedTransaction
+from ledgerd.agent.delivery.record_window import WaitingCallScanner
+from ledgerd.agent.delivery.routed_batches import read_last_batch, save_batch
+from ledgerd.agent.recorder import BuiltBatch, CandidateRecord, PriceRecords, Recorder
+from ledgerd.agent.spool.frames import Frame, detach_slip
+from ledgerd.agent.spool_processor import AHEAD_RECORDS_MAX
 from ledgerd.base.runtime.batch_turns import batch_turn
 from ledgerd.base.runtime.clock import LedgerClock, now_ms, steady_ms
 from ledgerd.base.runtime.spool_files import check_or_write_format
 from ledgerd.base.runtime.ticks import poll_until
-from ledgerd.intake.agent.agent_service import PURGE_POLL_S, PURGE_S
-from ledgerd.intake.agent.building.build_results import BuiltRecord, RejectedDocument
-from ledgerd.intake.agent.building.routed_sides import BatchReceipt, RoutedSide, SideFate
-from ledgerd.intake.agent.chain_agent import IDLE_S, PACING_MS_MAX, RESUME_POLL_S, AgentSettings, ChainAgent
-from ledgerd.intake.agent.delivery.node_selection import BACKOFF_MS_MAX
-from ledgerd.intake.agent.delivery.outbox import Outbox, SignedTransaction
-from ledgerd.intake.agent.delivery.record_window import WaitingCallScanner
-from ledgerd.intake.agent.delivery.routed_batches import read_last_batch, save_batch
-from ledgerd.intake.agent.recorder import BuiltBatch, CandidateRecord, PriceRecords, Recorder
-from ledgerd.intake.agent.spool.frames import Frame, detach_slip
-from ledgerd.intake.agent.spool_processor import AHEAD_RECORDS_MAX
-from ledgerd.intake.cdr.call_routes import decode_slip
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.records.partners.call_routes import decode_slip
+from ledgerd.records.vault.vault import Vault
 
 
 class LeftoverSpool(Protocol):

@@ -26,8 +26,8 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.mediation.routed_calls.held_calls import PreparedSide
 from ledgerd.carrier.mediation.routed_calls.quotes import without_rates
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable, make_slip
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.records.partners.call_routes import talk_seconds
 
 CHUNK_CALLS: Final = 250
 """So many calls are prepared together. Their parsed CDRs are in memory meanwhile."""

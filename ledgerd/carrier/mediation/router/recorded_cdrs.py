@@ -12,18 +12,18 @@ from itertools import chain, islice
 from typing import Final
 from zoneinfo import ZoneInfo, available_timezones
 
+from ledgerd.agent.building.build_results import content_hash_input
 from ledgerd.carrier.mediation.routed_calls.held_calls import Documents
 from ledgerd.carrier.mediation.router.sorter import CallSorter
-from ledgerd.intake.agent.building.build_results import content_hash_input
-from ledgerd.intake.cdr.joining import has_several_documents, split_documents
-from ledgerd.intake.cdr.platforms.amended_rows import is_amended
-from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind, decode_or_none
-from ledgerd.intake.cdr.platforms.mapping.adapter import MappedAdapter, export_adapter, preset_adapter
-from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.platforms.row_documents import encode_csv_row
-from ledgerd.intake.cdr.sensitive_calls import is_reduced
+from ledgerd.cdr.joining import has_several_documents, split_documents
+from ledgerd.cdr.platforms.amended_rows import is_amended
+from ledgerd.cdr.platforms.base import Adapter, DocumentKind, decode_or_none
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, export_adapter, preset_adapter
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.platforms.row_documents import encode_csv_row
+from ledgerd.records.sensitive_calls import is_reduced
 
 
 class CdrRecovery:

@@ -15,13 +15,13 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.intake.cdr.call_routes import CallRoute, Renumbering, decode_routes, encode_routes
-from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.cdr.platforms.leg_direction import OUTGOING
-from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.vault.call_destinations import CALLS_MAX
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.leg_direction import OUTGOING
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.records.partners.call_routes import CallRoute, Renumbering, decode_routes, encode_routes
+from ledgerd.records.partners.partner_references import PartnerReferences
+from ledgerd.records.vault.call_destinations import CALLS_MAX
+from ledgerd.records.vault.vault import Vault
 
 RouteState = Literal["current", "outdated", "corrected"]
 """Whether a call has the product and number of the present trunks: from the start, not yet, or by a correction."""

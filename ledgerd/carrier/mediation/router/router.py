@@ -49,6 +49,13 @@ from typing import Final, NamedTuple
 
 from ledger.errors import LedgerError, StoreDamaged, StoreError
 from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.agent_service import VaultLocation
+from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.building.pending_documents import PendingDocuments
+from ledgerd.agent.building.report_waits import ReportWaits
+from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
+from ledgerd.agent.spool.spool import RESERVE_BYTES, SpoolBatch
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.base.runtime.batch_turns import batch_turn
 from ledgerd.base.runtime.clock import confirmed_ms, now_ms, steady_ms
 from ledgerd.base.runtime.commit_pace import CommitPace
@@ -76,22 +83,15 @@ from ledgerd.carrier.mediation.router.sorter import CallSorter
 from ledgerd.carrier.mediation.router.step_size import READ_BYTES, READ_DOCUMENTS, READ_DOCUMENTS_MAX
 from ledgerd.carrier.mediation.router.unjoined_calls import UnjoinedCalls
 from ledgerd.carrier.mediation.router.work_plans import WorkPlans
-from ledgerd.intake.agent.agent_service import VaultLocation
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
-from ledgerd.intake.agent.building.pending_documents import PendingDocuments
-from ledgerd.intake.agent.building.report_waits import ReportWaits
-from ledgerd.intake.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
-from ledgerd.intake.agent.spool.spool import RESERVE_BYTES, SpoolBatch
-from ledgerd.intake.agent.spool_service import SpoolService
-from ledgerd.intake.cdr.emergency import documents_with, emergency_search_texts
-from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
-from ledgerd.intake.cdr.trunks.past_use import TrunkUse
-from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
+from ledgerd.cdr.emergency import documents_with, emergency_search_texts
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.trunks.past_use import TrunkUse
+from ledgerd.cdr.trunks.trunk_lists import SeenTrunk
+from ledgerd.records.partners.partner_references import PartnerReferences
+from ledgerd.records.sensitive_calls import NO_LIST, SensitiveCallDetector
 
 GATHER_S: Final = 0.05
 """The shortest time for which documents are collected, so that a step's disk syncs serve many."""

@@ -33,10 +33,10 @@ from ledgerd.carrier.mediation.trunks.missing_sides.single_legs import SingleLeg
 from ledgerd.carrier.mediation.trunks.missing_sides.unheld_sides import UnheldSides
 from ledgerd.carrier.mediation.trunks.open_moves import OpenMoves
 from ledgerd.carrier.mediation.trunks.seen_trunks import SeenTrunks
-from ledgerd.intake.cdr.trunks.assigned import IMPORTED, Trunk, table_of, trunks_in
-from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
-from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.trunks.assigned import IMPORTED, Trunk, table_of, trunks_in
+from ledgerd.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
+from ledgerd.cdr.trunks.trunk_lists import SeenTrunk
+from ledgerd.records.vault.vault import Vault
 
 
 class RouterStore:

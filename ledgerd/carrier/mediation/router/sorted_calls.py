@@ -11,6 +11,9 @@ from typing import Final
 
 import msgspec
 
+from ledgerd.agent.building.pending_documents import NewDocument, PendingDocument
+from ledgerd.agent.building.routed_sides import BatchReceipt
+from ledgerd.agent.dead_letters.queue import DeadLetter
 from ledgerd.carrier.mediation.duplicates.repeats import RepeatFinder, StepCall
 from ledgerd.carrier.mediation.duplicates.same_call import Doubt
 from ledgerd.carrier.mediation.routed_calls.examination import ExaminedCall, ReadCall, judge_calls
@@ -21,14 +24,11 @@ from ledgerd.carrier.mediation.routed_calls.quotes import PriceCalls
 from ledgerd.carrier.mediation.routed_calls.table import Delivery, Destination, Route, RoutingTable
 from ledgerd.carrier.mediation.router.preparation import Preparer, WorkerResult
 from ledgerd.carrier.mediation.trunks.seen_trunks import SeenCdr
-from ledgerd.intake.agent.building.pending_documents import NewDocument, PendingDocument
-from ledgerd.intake.agent.building.routed_sides import BatchReceipt
-from ledgerd.intake.agent.dead_letters.queue import DeadLetter
-from ledgerd.intake.cdr.call_routes import CallRoute, talk_seconds
-from ledgerd.intake.cdr.channels.rows import ChannelRow
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.channels.rows import ChannelRow
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.records.partners.call_routes import CallRoute, talk_seconds
 
 _AS_PREPARED: Final = ExaminedCall({}, [])
 """For a call without an open side, whose numbers are already in its routing slips."""

@@ -14,35 +14,35 @@ from typing import Final
 
 from ledger.codec import encode
 from ledger.errors import LedgerError
-from ledgerd.carrier.mediation.routed_calls.held_calls import DAMAGED, Documents, RoutedCall
-from ledgerd.carrier.mediation.routed_calls.manifests import RowFate, RowSource
-from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.carrier.mediation.router.preparation import WorkerResult, decode_worker_result
-from ledgerd.carrier.mediation.router.sorted_calls import SortedCalls, WholeCall
-from ledgerd.intake.agent.building.call_assembly import (
+from ledgerd.agent.building.call_assembly import (
     AssembledCall,
     JoinTimeouts,
     assemble_calls,
     document_role,
     make_joined_legs_wait,
 )
-from ledgerd.intake.agent.building.channel_history import ChannelHistory, amended_frame
-from ledgerd.intake.agent.building.pending_documents import (
+from ledgerd.agent.building.channel_history import ChannelHistory, amended_frame
+from ledgerd.agent.building.pending_documents import (
     DocumentRole,
     NewDocument,
     PendingDocument,
     PendingDocuments,
     expiry_time_ms,
 )
-from ledgerd.intake.agent.building.report_waits import ReportWaits
-from ledgerd.intake.agent.dead_letters.queue import DeadLetter
-from ledgerd.intake.agent.spool.frames import Frame
-from ledgerd.intake.agent.spool.spool import SpoolBatch
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX, Adapter
-from ledgerd.intake.cdr.platforms.parsed_calls import Source, SourceCall, counts_only_from_trunk, decode_call, merge_key
-from ledgerd.intake.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number
-from ledgerd.intake.cdr.sensitive_calls import parse_stored
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
+from ledgerd.agent.building.report_waits import ReportWaits
+from ledgerd.agent.dead_letters.queue import DeadLetter
+from ledgerd.agent.spool.frames import Frame
+from ledgerd.agent.spool.spool import SpoolBatch
+from ledgerd.carrier.mediation.routed_calls.held_calls import DAMAGED, Documents, RoutedCall
+from ledgerd.carrier.mediation.routed_calls.manifests import RowFate, RowSource
+from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
+from ledgerd.carrier.mediation.router.preparation import WorkerResult, decode_worker_result
+from ledgerd.carrier.mediation.router.sorted_calls import SortedCalls, WholeCall
+from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter
+from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, counts_only_from_trunk, decode_call, merge_key
+from ledgerd.cdr.rows.export_ids import EXPORT_ID_FIELD, export_number
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.records.sensitive_calls import parse_stored
 
 CALLS_DUE: Final = 1_000
 """The most calls whose parts are joined in one step."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ledgerd.intake.agent.spool.spool import GROUP_BYTES_MAX
+from ledgerd.agent.spool.spool import GROUP_BYTES_MAX
 
 READ_DOCUMENTS: Final = 2_000
 """So many documents are worth a step without waiting for more."""

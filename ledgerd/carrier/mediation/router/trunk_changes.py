@@ -19,17 +19,17 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import StoreDamaged, StoreError
+from ledgerd.agent.call_counts import OWN, CallCount
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.mediation.routed_calls.recent_deliveries import RECENT_MS
 from ledgerd.carrier.mediation.routed_calls.table import KEEP_MS, RoutingTable
 from ledgerd.carrier.mediation.router.router import Router
-from ledgerd.intake.agent.call_counts import OWN, CallCount
-from ledgerd.intake.cdr.trunks.assigned import IMPORTED
-from ledgerd.intake.cdr.trunks.declarations import TrunkRule
-from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline, subtract
-from ledgerd.intake.cdr.trunks.past_use import TrunkUse, find_most_use, is_unused
-from ledgerd.intake.cdr.trunks.specificity import most_specific
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.trunks.assigned import IMPORTED
+from ledgerd.cdr.trunks.declarations import TrunkRule
+from ledgerd.cdr.trunks.overlaps import TrunkOutline, subtract
+from ledgerd.cdr.trunks.past_use import TrunkUse, find_most_use, is_unused
+from ledgerd.cdr.trunks.specificity import most_specific
+from ledgerd.records.vault.vault import Vault
 
 _ASSOCIATED_DATA: Final = b"trunk changes"
 _HASH_BYTES: Final = 8

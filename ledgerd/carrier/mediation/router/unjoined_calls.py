@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls
+from ledgerd.agent.building.pending_documents import PendingDocument, PendingDocuments
 from ledgerd.carrier.mediation.router.sorter import CallSorter
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts, assemble_calls
-from ledgerd.intake.agent.building.pending_documents import PendingDocument, PendingDocuments
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.cdr.platforms.parsed_calls import PARTIAL, Source, SourceCall
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.parsed_calls import PARTIAL, Source, SourceCall
 
 
 class UnjoinedCalls:

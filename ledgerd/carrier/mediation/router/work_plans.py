@@ -7,13 +7,13 @@ from collections.abc import Callable, Mapping
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
+from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.building.record_builder import BuilderCopy
+from ledgerd.agent.building.settings_copies import portable_adapters
+from ledgerd.agent.building.worker_pricing import PricingCopy
 from ledgerd.carrier.mediation.duplicates.fingerprints import FingerprintKeys
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
-from ledgerd.intake.agent.building.record_builder import BuilderCopy
-from ledgerd.intake.agent.building.settings_copies import portable_adapters
-from ledgerd.intake.agent.building.worker_pricing import PricingCopy
-from ledgerd.intake.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.base import Adapter
 
 VERSION_BYTES: Final = 8
 

@@ -13,9 +13,9 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from ledgerd.carrier.mediation.sources.waiting_charges import WaitingCharge
-from ledgerd.intake.agent.inputs.file_summary import CallDoubt, ChargeFigures, DoubtSubject
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.files.file_summary import CallDoubt, ChargeFigures, DoubtSubject
 from ledgerd.rating.schedule.rates import Tariff
+from ledgerd.records.vault.vault import Vault
 
 SETTLING_CALLS_MIN: Final = 100
 """A smaller file may seem to have talk times by chance, so it decides nothing for the other files of its source."""

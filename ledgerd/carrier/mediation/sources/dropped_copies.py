@@ -19,7 +19,7 @@ from ledgerd.carrier.mediation.duplicates.sightings import CdrName, name_of
 from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS, Fingerprint
 from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 _SPAN: Final = "SELECT (SELECT min(setup_ms) FROM dropped_copy), (SELECT max(setup_ms) FROM dropped_copy)"
 _NEARBY: Final = f"""SELECT original_key, original_content, direction FROM dropped_copy

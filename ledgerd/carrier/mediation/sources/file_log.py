@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 DIGEST_BYTES: Final = 8
 NAME_DIGITS_MAX: Final = 6

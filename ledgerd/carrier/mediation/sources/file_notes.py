@@ -9,8 +9,8 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable
 
-from ledgerd.intake.agent.inputs.file_summary import NoteSubject
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.files.file_summary import NoteSubject
+from ledgerd.records.vault.vault import Vault
 
 
 class FileNotes:

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.building.pending_documents import PendingDocuments
 from ledgerd.carrier.mediation.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.mediation.duplicates.doubtful_cdrs import HASH_BYTES, DoubtfulSide, Fate
 from ledgerd.carrier.mediation.duplicates.same_call import SHIFT_MS_MAX, START_TOLERANCE_MS
@@ -41,10 +42,9 @@ from ledgerd.carrier.mediation.routed_calls.held_calls import READ_CALLS, HeldCa
 from ledgerd.carrier.mediation.sources.dropped_copies import DroppedCopy
 from ledgerd.carrier.mediation.sources.source_log import SourceLog, source_in
 from ledgerd.carrier.mediation.sources.unmarked_rows import ONLY_IN_FILE
-from ledgerd.intake.agent.building.pending_documents import PendingDocuments
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.rows.export_ids import FILE_BITS
+from ledgerd.records.vault.vault import Vault
 
 PIECE_CDRS: Final = 10_000
 _KEY_SLOT_MS: Final = 1 << KEY_SLOT_BITS

@@ -16,7 +16,7 @@ from typing import Final
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import disk_errors, replace_file, sync_directory
 from ledgerd.base.runtime.spool_files import COPIES_SUFFIX
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 _LENGTH_BYTES: Final = 4
 

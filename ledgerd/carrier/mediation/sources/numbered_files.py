@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from ledgerd.intake.agent.inputs.file_summary import RecordNumbers
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.files.file_summary import RecordNumbers
+from ledgerd.records.vault.vault import Vault
 
 SUBJECT: Final = "record_numbers"
 """Under which a person accepts that a source's numbers are not consecutive."""

@@ -22,7 +22,7 @@ import msgspec
 from ledgerd.carrier.mediation.duplicates.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS
 from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 SUBJECT: Final = "server_pairs"
 """The doubt that a person accepts for a source."""

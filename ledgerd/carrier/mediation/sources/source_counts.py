@@ -15,16 +15,16 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.call_counts import read_received_by_day
+from ledgerd.agent.dead_letters.queue import kind_name
 from ledgerd.carrier.mediation.duplicates.fingerprints import writers_named
 from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.mediation.routed_calls.manifests import ManifestLog, RowCount, RowFate, RowSource
 from ledgerd.carrier.mediation.routed_calls.table import KEEP_MS, RoutingTable
-from ledgerd.intake.agent.call_counts import read_received_by_day
-from ledgerd.intake.agent.dead_letters.queue import kind_name
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.rows.export_ids import FILE_BITS
+from ledgerd.records.partners.call_routes import talk_seconds
+from ledgerd.records.vault.vault import Vault
 
 DAY_HOURS: Final = 24
 _ADD_ROWS: Final = """INSERT INTO source_rows VALUES (?, ?, ?, ?, ?) ON CONFLICT DO UPDATE

@@ -14,6 +14,8 @@ from functools import lru_cache
 from typing import Final, Protocol
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.sources.senders import Senders
+from ledgerd.agent.spool.frames import Frame
 from ledgerd.carrier.mediation.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.mediation.routed_calls.held_calls import UNASSIGNED, WAITING, RoutedCall
 from ledgerd.carrier.mediation.routed_calls.manifests import ManifestLog, RowCount, RowFate, RowSource
@@ -29,11 +31,9 @@ from ledgerd.carrier.mediation.sources.source_counts import SourceCounts, source
 from ledgerd.carrier.mediation.sources.timed_out_calls import TimedOutCalls
 from ledgerd.carrier.mediation.sources.unmarked_rows import NO_FILE, UnmarkedRows
 from ledgerd.carrier.mediation.sources.waiting_charges import WaitingCharges
-from ledgerd.intake.agent.inputs.senders import Senders
-from ledgerd.intake.agent.spool.frames import Frame
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.cdr.rows.export_ids import EXPORT_ID_FIELD, FILE_BITS, export_number
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.cdr.rows.export_ids import EXPORT_ID_FIELD, FILE_BITS, export_number
+from ledgerd.records.vault.vault import Vault
 
 _MAPPING: Final = re.compile(rb'\s*\[\s*"([a-z0-9-]{1,32})["@]')
 _EXPORT_MARK: Final = EXPORT_ID_FIELD.encode()

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
-from ledgerd.intake.cdr.platforms.hangup_causes import TIMER_EXPIRED
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
+from ledgerd.records.vault.vault import Vault
 
 
 class TimedOutCall(NamedTuple):

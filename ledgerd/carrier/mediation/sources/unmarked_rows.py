@@ -19,7 +19,7 @@ from ledgerd.carrier.mediation.duplicates.fingerprints import make_fingerprints
 from ledgerd.carrier.mediation.duplicates.sightings import CdrName, name_of
 from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.mediation.routed_calls.table import HOLD_MS
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 NO_FILE: Final = 0
 ONLY_IN_FILE: Final = """file_row AS own WHERE own.file = :file

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.util.time_units import HOUR_MS
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 HOUR_CHARGES_MAX: Final = 100
 """Once other files of a source have so many for an hour, a file adds none. A watch may read thousands of files."""

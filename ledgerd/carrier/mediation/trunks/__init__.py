@@ -1,4 +1,4 @@
 """A carrier's trunks: their file and history, those seen in calls, and the calls that move when they change.
 
-``ledgerd.intake.cdr.trunks`` matches a CDR with trunks, which a standalone agent does too.
+``ledgerd.cdr.trunks`` matches a CDR with trunks, which a standalone agent does too.
 """

@@ -12,7 +12,7 @@ import msgspec
 
 from ledger.util.time_units import QUARTER_HOUR_MS
 from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import WithdrawnCall
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 READ_MOVES: Final = 10_000
 

@@ -20,12 +20,12 @@ from ledger.errors import StoreDamaged
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.mediation.routed_calls.router_tables import create_tables
-from ledgerd.intake.cdr.call_routes import CallRoute
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
-from ledgerd.intake.cdr.trunks.trunk_lists import TRUNKS_MAX, SeenTrunk
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.past_use import ANY_NUMBER, TrunkUse
+from ledgerd.cdr.trunks.trunk_lists import TRUNKS_MAX, SeenTrunk
+from ledgerd.records.partners.call_routes import CallRoute
+from ledgerd.records.vault.vault import Vault
 
 FORMER_TRUNKS_MAX: Final = 10_000
 """The most networks and fields of deleted trunks that are kept. Any further calls may have had any trunk."""

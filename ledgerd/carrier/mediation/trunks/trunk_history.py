@@ -15,10 +15,10 @@ from typing import Any, Final
 import msgspec
 
 from ledger.storage.durable_files import disk_errors, read_if_present, replace_file
+from ledgerd.backup.books_gap import open_books_gap
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keys.protected_files import plain_contents
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.node.backup.books_gap import open_books_gap
 
 HISTORY_FILE: Final = "trunks.history"
 _HASH_BYTES: Final = 8

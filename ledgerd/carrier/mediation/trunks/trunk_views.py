@@ -9,7 +9,7 @@ from typing import Literal
 
 import msgspec
 
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 
 OneSidedPolicy = Literal["ask", "own"]
 """Whether a call whose CDR shows only a partner's side needs a decision, or is one of the carrier's own subscribers."""

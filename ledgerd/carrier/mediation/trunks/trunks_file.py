@@ -16,16 +16,16 @@ import msgspec
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors, is_present, locked, replace_file
 from ledger.texts import Command, Setting, Text
+from ledgerd.backup.books_gap import BooksGap
 from ledgerd.base.runtime.toml_tables import toml_text
 from ledgerd.base.runtime.toml_writer import update_toml
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.mediation.trunks.trunk_history import had_trunks, note_trunks
 from ledgerd.carrier.mediation.trunks.trunk_views import OneSidedPolicy
-from ledgerd.intake.cdr.partner_references import Partner, parse_partners
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
-from ledgerd.intake.cdr.trunks.assigned import Direction, Trunk, direction_of, table_of, trunks_in
-from ledgerd.intake.cdr.trunks.declarations import (
+from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.trunks.assigned import Direction, Trunk, direction_of, table_of, trunks_in
+from ledgerd.cdr.trunks.declarations import (
     ADDRESS_FIELD,
     TrunkDeclaration,
     TrunkRule,
@@ -33,11 +33,11 @@ from ledgerd.intake.cdr.trunks.declarations import (
     rules_of_assignments,
     rules_of_declaration,
 )
-from ledgerd.intake.cdr.trunks.specificity import check_no_tie
-from ledgerd.intake.cdr.trunks.transfers import Transfer, apply_transfer, unused_name
-from ledgerd.intake.config.option_values import parse_tables
-from ledgerd.intake.config.options import read_toml
-from ledgerd.node.backup.books_gap import BooksGap
+from ledgerd.cdr.trunks.specificity import check_no_tie
+from ledgerd.cdr.trunks.transfers import Transfer, apply_transfer, unused_name
+from ledgerd.records.partners.partner_references import Partner, parse_partners
+from ledgerd.setup.config.option_values import parse_tables
+from ledgerd.setup.config.options import read_toml
 
 PARTNERS: Final = "partners"
 TRUNKS: Final = "trunks"

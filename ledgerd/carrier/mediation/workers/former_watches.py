@@ -9,11 +9,11 @@ from collections.abc import Collection
 from pathlib import Path
 
 from ledger.storage.durable_files import disk_errors, is_present, sync_directory
+from ledgerd.agent.sources.kafka_offsets import OFFSETS_SUFFIX, offsets_file
+from ledgerd.agent.sources.kafka_topic import TopicSettings
+from ledgerd.agent.sources.source_gaps import SourceGaps
 from ledgerd.base.runtime.spool_gap import EXPIRED_SUFFIX
 from ledgerd.carrier.installation.reconciliation import TopicProgress
-from ledgerd.intake.agent.inputs.kafka_offsets import OFFSETS_SUFFIX, offsets_file
-from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
-from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
 
 
 def follow_rename(directory: Path, settings: TopicSettings, configured: Collection[str]) -> None:

@@ -20,6 +20,11 @@ from aiohttp import hdrs, web
 from ledger.errors import EncodingError, LedgerError
 from ledger.genesis import chain_id_of
 from ledger.storage.durable_files import is_present
+from ledgerd.agent.building.settings_copies import serialize_settings
+from ledgerd.agent.sources.kafka_topic import TopicSettings
+from ledgerd.agent.sources.spooler import validate_document
+from ledgerd.agent.spool.frames import PREPARED
+from ledgerd.base.kafka.group_members import CHAIN_DIGITS
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.program_version import program_version
 from ledgerd.carrier.installation.directory import Carrier
@@ -42,12 +47,7 @@ from ledgerd.carrier.mediation.workers.messages import (
     WorkerSettings,
 )
 from ledgerd.carrier.mediation.workers.shared_topic import CATCH_UP_S, POLL_S, SharedTopic
-from ledgerd.intake.agent.building.settings_copies import serialize_settings
-from ledgerd.intake.agent.inputs.intake import validate_document
-from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
-from ledgerd.intake.agent.spool.frames import PREPARED
-from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.intake.kafka.group_members import CHAIN_DIGITS
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 
 REQUEST_BYTES_MAX: Final = 128 * 1024 * 1024
 REQUEST_TIMEOUT_S: Final = 60.0

@@ -7,9 +7,9 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
+from ledgerd.agent.sources.kafka_topic import TopicSettings
 from ledgerd.carrier.mediation.router.work_plans import WorkPlan
-from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
-from ledgerd.intake.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.base import Adapter
 
 PATH: Final = "/worker/1"
 VERSION_HEADER: Final = "Ledgerd-Version"

@@ -15,14 +15,14 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ledger.storage.durable_files import disk_errors
+from ledgerd.agent.sources.kafka_offsets import OffsetsFile, OffsetsReset, offset_at, offsets_file
+from ledgerd.agent.sources.kafka_topic import TopicSettings
+from ledgerd.agent.sources.source_gaps import SourceGaps
+from ledgerd.base.kafka.clients import Consumer, Partition, wait_for_answer
+from ledgerd.base.kafka.partition_states import TopicState, has_same_offsets, was_replaced
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.spool_gap import reread_from_ms
 from ledgerd.carrier.mediation.workers.messages import SILENT_MS, OffsetReport, StoredOffsets
-from ledgerd.intake.agent.inputs.kafka_offsets import OffsetsFile, OffsetsReset, offset_at, offsets_file
-from ledgerd.intake.agent.inputs.kafka_topic import TopicSettings
-from ledgerd.intake.agent.inputs.source_gaps import SourceGaps
-from ledgerd.intake.kafka.clients import Consumer, Partition, wait_for_answer
-from ledgerd.intake.kafka.partition_states import TopicState, has_same_offsets, was_replaced
 
 
 def _in_group(saved: OffsetsFile, group: str) -> OffsetsFile:

@@ -13,16 +13,16 @@ import msgspec
 
 from ledger.emergency_priority import is_urgent_record
 from ledger.errors import LedgerError
+from ledgerd.agent.building.build_results import BuiltRecord, PreparedRecord
+from ledgerd.agent.building.record_drafter import CallToBuild
+from ledgerd.agent.building.worker_pricing import WorkerPricer
+from ledgerd.agent.spool.frames import PREPARED
 from ledgerd.carrier.mediation.routed_calls.held_calls import PreparedSide
 from ledgerd.carrier.mediation.router.preparation import PreparedCall, Preparer, WorkerResult, encode_deliveries
 from ledgerd.carrier.mediation.router.work_plans import WorkPlan
-from ledgerd.intake.agent.building.build_results import BuiltRecord, PreparedRecord
-from ledgerd.intake.agent.building.record_drafter import CallToBuild
-from ledgerd.intake.agent.building.worker_pricing import WorkerPricer
-from ledgerd.intake.agent.spool.frames import PREPARED
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall, encode_call
-from ledgerd.intake.cdr.sensitive_calls import parse_stored
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.parsed_calls import SourceCall, encode_call
+from ledgerd.records.sensitive_calls import parse_stored
 
 CLOCK_MARGIN_MS: Final = 1_000
 """Records are checked as of this much earlier, because an agent's clock follows its node's only roughly."""

@@ -14,18 +14,18 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import LedgerError
+from ledgerd.agent.sources.kafka_topic import KafkaTopicReader, TopicSettings
+from ledgerd.agent.sources.watches import WatchCounters
+from ledgerd.base.kafka.clients import KafkaRequestFailed, make_consumer, read_partition_states
+from ledgerd.base.kafka.group_members import client_suffix, read_chains_in_group
+from ledgerd.base.kafka.partition_states import TopicState
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.carrier.installation.reconciliation import PartitionProgress, TopicProgress
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.workers.messages import SILENT_MS
 from ledgerd.carrier.mediation.workers.offsets import ReportedOffsets, SpoolOffsets
-from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings
-from ledgerd.intake.agent.inputs.watches import WatchCounters
-from ledgerd.intake.cdr.platforms.base import Adapter
-from ledgerd.intake.kafka.clients import KafkaRequestFailed, make_consumer, read_partition_states
-from ledgerd.intake.kafka.group_members import client_suffix, read_chains_in_group
-from ledgerd.intake.kafka.partition_states import TopicState
+from ledgerd.cdr.platforms.base import Adapter
 
 SAMPLE_S: Final = 10.0
 """How often the brokers are asked for the end offsets."""

@@ -15,6 +15,12 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from ledger.errors import LedgerError, PeerError
+from ledgerd.agent.building.settings_copies import deserialize_settings
+from ledgerd.agent.building.worker_pricing import WorkerPricer
+from ledgerd.agent.sources.kafka_topic import KafkaTopicReader, TopicSettings
+from ledgerd.agent.sources.watches import Watches
+from ledgerd.base.kafka.clients import import_aiokafka, make_consumer
+from ledgerd.base.kafka.group_members import client_suffix
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.process.service_manager import report_ready
@@ -34,13 +40,7 @@ from ledgerd.carrier.mediation.workers.messages import (
 )
 from ledgerd.carrier.mediation.workers.offsets import ReportedOffsets
 from ledgerd.carrier.mediation.workers.plan_runner import PlanRunner
-from ledgerd.intake.agent.building.settings_copies import deserialize_settings
-from ledgerd.intake.agent.building.worker_pricing import WorkerPricer
-from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings
-from ledgerd.intake.agent.inputs.watches import Watches
-from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.intake.kafka.clients import import_aiokafka, make_consumer
-from ledgerd.intake.kafka.group_members import client_suffix
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 
 GATHER_S: Final = 0.25
 """The pause after reading all messages, so that the next request carries many."""

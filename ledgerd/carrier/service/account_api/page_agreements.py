@@ -35,7 +35,7 @@ from ledgerd.carrier.settlement.agreements.views import (
 from ledgerd.carrier.settlement.messages.held_calls import oldest_held_ms
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from ledgerd.carrier.settlement.statements.shared_accounts import Accounts, SharedAccounts, require_shared
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.governance.governance import TransactionSubmitter
 
 
 class Agreements(msgspec.Struct, frozen=True):

@@ -23,7 +23,7 @@ from ledgerd.base.schemas.submissions import HintPart
 from ledgerd.carrier.billing.sums.overview import CallQuery
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.settlement.messages.partner_messages import PRODUCT_DECKS_MAX
-from ledgerd.intake.cdr.trunks.trunk_lists import Assignment
+from ledgerd.cdr.trunks.trunk_lists import Assignment
 from ledgerd.rating.periods import Days
 
 UPLOAD_BYTES_MAX: Final = 16 * 1024 * 1024

@@ -103,9 +103,9 @@ from ledgerd.carrier.settlement.disputes.evidence import encode_evidence, make_e
 from ledgerd.carrier.settlement.disputes.signed_steps import read_signatures
 from ledgerd.carrier.settlement.history.dispute_history import disputed_records, find_dispute, read_disputes
 from ledgerd.carrier.settlement.statements.shared_accounts import Accounts, require_shared
-from ledgerd.intake.cdr.trunks.trunk_lists import TrunkList
-from ledgerd.intake.vault.call_destinations import CallParties
+from ledgerd.cdr.trunks.trunk_lists import TrunkList
 from ledgerd.rating.periods import Days, format_period, parse_period_days
+from ledgerd.records.vault.call_destinations import CallParties
 
 BALANCE_DAYS: Final = 92
 """Balances are shown for the months that these last days fall into."""

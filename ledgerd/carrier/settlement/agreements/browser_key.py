@@ -20,7 +20,7 @@ from ledger.errors import ConfigError
 from ledger.state.decision import KeySignature
 from ledger.transaction import Envelope, Kind, Transaction
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.governance.governance import TransactionSubmitter
 
 SIGNATURE_TIMEOUT_S: Final = 90.0
 """Longer than a minute, because browsers run the timers of a hidden tab only once a minute."""

@@ -21,7 +21,7 @@ from ledger.texts import Command, Text
 from ledgerd.carrier.billing.link_keys import NONCE_BYTES
 from ledgerd.carrier.settlement.agreements.reference_key_deletion import reference_keys_deleted_before
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
-from ledgerd.intake.vault.key_files import derive_key
+from ledgerd.records.vault.key_files import derive_key
 
 HEAD: Final = b"ledgerd link keys 1\n"
 LAST_DAY: Final = 47_481

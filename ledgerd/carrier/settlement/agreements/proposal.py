@@ -50,7 +50,7 @@ from ledgerd.carrier.settlement.messages.partner_messages import (
     products_salt,
 )
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
-from ledgerd.intake.cdr.platforms.local_times import parse_zone
+from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_database import deck_database
 from ledgerd.rating.decks.increments import CallRounding

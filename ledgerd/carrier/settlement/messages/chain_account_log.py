@@ -40,8 +40,8 @@ from ledgerd.carrier.settlement.messages.encrypted_messages import (
     recover_message_key,
 )
 from ledgerd.carrier.settlement.messages.key_store import KeyStore
+from ledgerd.governance.governance import FinalityTimeout, TransactionSubmitter, not_final_error
 from ledgerd.remote.api_client import ApiFault
-from ledgerd.remote.governance import FinalityTimeout, TransactionSubmitter, not_final_error
 
 LIFETIME_MS: Final = HOUR_MS
 """Time after which a transaction that is in no block expires."""

@@ -21,8 +21,8 @@ from ledger.partner_references import ReferenceSecret, first_secret
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementEntry
 from ledgerd.carrier.billing.link_keys import NONCE_BYTES, LinkKeys
-from ledgerd.intake.vault.key_files import derive_key
-from ledgerd.intake.vault.reference_secrets import (
+from ledgerd.records.vault.key_files import derive_key
+from ledgerd.records.vault.reference_secrets import (
     read_reference_secrets,
     replace_private_file,
     write_reference_secrets,

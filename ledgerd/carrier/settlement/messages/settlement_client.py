@@ -42,9 +42,9 @@ from ledgerd.carrier.settlement.messages.encrypted_messages import (
     split_price_list,
 )
 from ledgerd.carrier.settlement.messages.partner_messages import ProductDecks
+from ledgerd.governance.governance import TransactionSubmitter
 from ledgerd.rating.periods import Calendar
 from ledgerd.remote.api_client import ApiFault
-from ledgerd.remote.governance import TransactionSubmitter
 
 
 class SettlementClient(ChainAccountLog):

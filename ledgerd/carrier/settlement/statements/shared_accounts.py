@@ -38,7 +38,7 @@ from ledgerd.carrier.settlement.history.shared_statements import SharedStatement
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
 from ledgerd.carrier.settlement.statements.shared_state import SharedAccountState
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.governance.governance import TransactionSubmitter
 
 
 class SharedAccounts(SettlementClient, AccountLog):

@@ -16,18 +16,18 @@ from typing import Final
 
 from ledger.errors import ConfigError, StoreError
 from ledger.storage.durable_files import disk_errors, is_directory, is_present, is_regular_file
+from ledgerd.agent.dead_letters.erasure import ErasureTarget
 from ledgerd.audit.unchecked import Unchecked
+from ledgerd.backup.backup import write_member
+from ledgerd.backup.backup_file import INFO_NAME, BackupReader
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.upkeep.erasures.copies import ForeignBackup, documents_in_backup, own_databases_in
 from ledgerd.carrier.upkeep.erasures.stored_cdrs import StoredCdrs
 from ledgerd.carrier.upkeep.erasures.verification import VerificationResult
-from ledgerd.intake.agent.dead_letters.erasure import ErasureTarget
-from ledgerd.intake.vault.schema import KEY_NAMES_SINCE
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.backup.backup import write_member
-from ledgerd.node.backup.backup_file import INFO_NAME, BackupReader
+from ledgerd.records.vault.schema import KEY_NAMES_SINCE
+from ledgerd.records.vault.vault import Vault
 
 _SEARCHED: Final = ("vault.sqlite", "keys-*.jsonl", "cursor", "letters.*", "calls-*")
 """A directory without any of these has nothing that a search reads."""

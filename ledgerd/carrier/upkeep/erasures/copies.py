@@ -13,16 +13,16 @@ import msgspec
 
 from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.durable_files import disk_errors, is_present
+from ledgerd.agent.building.channel_history import read_dialled_numbers
+from ledgerd.agent.building.pending_documents import read_waiting_rows
+from ledgerd.agent.dead_letters.queue import QueueEvent
+from ledgerd.agent.sources.call_journal import find_journals
+from ledgerd.agent.spool.frames import decode_frames, detach_slip
 from ledgerd.base.runtime.copies.sqlite_copies import read_sqlite
 from ledgerd.base.runtime.spool_files import SpoolPosition
 from ledgerd.carrier.mediation.routed_calls.held_calls import held_documents_in
-from ledgerd.intake.agent.building.channel_history import read_dialled_numbers
-from ledgerd.intake.agent.building.pending_documents import read_waiting_rows
-from ledgerd.intake.agent.dead_letters.queue import QueueEvent
-from ledgerd.intake.agent.inputs.call_journal import find_journals
-from ledgerd.intake.agent.spool.frames import decode_frames, detach_slip
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.records.vault.vault import Vault
 
 StoredDocument = tuple[int, bytes, int]
 """The kind, content and arrival time of a CDR. Kind and time are 0 for damaged data."""

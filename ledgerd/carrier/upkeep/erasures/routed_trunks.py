@@ -12,12 +12,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ledgerd.intake.cdr.call_routes import decode_routes, encode_routes
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.vault.encoding.record_blocks import BLOCK_RECORDS, read_rows, write_rows
-from ledgerd.intake.vault.record_key_index import last_record_number
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.intake.vault.vault_files import PAUSE_S
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.records.partners.call_routes import decode_routes, encode_routes
+from ledgerd.records.vault.encoding.record_blocks import BLOCK_RECORDS, read_rows, write_rows
+from ledgerd.records.vault.record_key_index import last_record_number
+from ledgerd.records.vault.vault import Vault
+from ledgerd.records.vault.vault_files import PAUSE_S
 
 BATCH_RECORDS: Final = 256 * BLOCK_RECORDS
 """Number of records in one commit, during which no call can be recorded."""

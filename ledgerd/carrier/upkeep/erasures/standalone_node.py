@@ -12,11 +12,11 @@ import msgspec
 
 from ledger.errors import config_errors
 from ledger.storage.durable_files import is_present
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls
 from ledgerd.carrier.upkeep.erasures.whole_carrier import CarrierErasure, ErasureReport, ErasureRequest, Place
-from ledgerd.intake.agent.chain_agent import ChainAgent
-from ledgerd.intake.config.options import NodeConfig
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
+from ledgerd.setup.config.options import NodeConfig
 from ledgerd.setup.data_directory import PERMIT_FILE, has_note, has_store
 
 

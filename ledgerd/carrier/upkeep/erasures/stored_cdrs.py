@@ -11,14 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from ledgerd.base.runtime.file_owner import keep_owner
-from ledgerd.base.runtime.spool_files import SpoolPosition
-from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls, RoutedCall
-from ledgerd.carrier.mediation.sources.kept_files import delete_kept_files
-from ledgerd.carrier.upkeep.erasures.copies import documents_in_dead_letters, documents_in_spool
-from ledgerd.intake.agent.building.channel_history import ChannelHistory
-from ledgerd.intake.agent.building.pending_documents import PendingDocuments
-from ledgerd.intake.agent.dead_letters.erasure import (
+from ledgerd.agent.building.channel_history import ChannelHistory
+from ledgerd.agent.building.pending_documents import PendingDocuments
+from ledgerd.agent.dead_letters.erasure import (
     ActiveHolds,
     DocumentParser,
     ErasureResult,
@@ -27,14 +22,19 @@ from ledgerd.intake.agent.dead_letters.erasure import (
     erase_letters_after_hold,
     find_letters,
 )
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
-from ledgerd.intake.agent.dead_letters.unbilled_calls import CountingQueue
-from ledgerd.intake.agent.inputs.call_journal import find_journals
-from ledgerd.intake.agent.spool.spool import Spool, has_spool
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.config.options import IntakeOptions
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.agent.dead_letters.unbilled_calls import CountingQueue
+from ledgerd.agent.sources.call_journal import find_journals
+from ledgerd.agent.spool.spool import Spool, has_spool
+from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.base.runtime.spool_files import SpoolPosition
+from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls, RoutedCall
+from ledgerd.carrier.mediation.sources.kept_files import delete_kept_files
+from ledgerd.carrier.upkeep.erasures.copies import documents_in_dead_letters, documents_in_spool
+from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.records.vault.vault import Vault
+from ledgerd.setup.config.options import IntakeOptions
 
 READ_DOCUMENTS = 1_000
 READ_BYTES = 8 * 1024 * 1024

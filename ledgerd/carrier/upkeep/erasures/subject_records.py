@@ -11,11 +11,11 @@ from dataclasses import dataclass, replace
 
 from ledgerd.carrier.mediation.trunks.seen_trunks import SeenTrunks
 from ledgerd.carrier.upkeep.erasures.routed_trunks import erase_routed_trunks, find_routed_trunks
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.vault.erasure_search import MentionSearch
-from ledgerd.intake.vault.private_parts import LoggedErasure
-from ledgerd.intake.vault.stored_spellings import stored_spellings
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.records.vault.erasure_search import MentionSearch
+from ledgerd.records.vault.private_parts import LoggedErasure
+from ledgerd.records.vault.stored_spellings import stored_spellings
+from ledgerd.records.vault.vault import Vault
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from ledgerd.agent.dead_letters.erasure import ErasureTarget
+from ledgerd.agent.sources.call_journal import find_journals
 from ledgerd.audit.unchecked import Unchecked
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls
 from ledgerd.carrier.upkeep.erasures.stored_cdrs import MIRRORED_CALLS_HINT, StoredCdrs
 from ledgerd.carrier.upkeep.erasures.subject_records import SubjectRecords
-from ledgerd.intake.agent.dead_letters.erasure import ErasureTarget
-from ledgerd.intake.agent.inputs.call_journal import find_journals
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.vault.private_parts import LoggedErasure
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.records.vault.private_parts import LoggedErasure
+from ledgerd.records.vault.vault import Vault
 
 REPEAT_SHRED_HINT = "erase again"
 

@@ -16,6 +16,8 @@ import msgspec
 from ledger.errors import ConfigError, LedgerError, StoreError
 from ledger.storage.durable_files import disk_errors, is_directory, is_present, read_if_present, replace_file
 from ledger.texts import Setting
+from ledgerd.agent.dead_letters.erasure import ErasedDataTarget, PartyTarget
+from ledgerd.agent.sources.erasure.file_erasure import FileErasure
 from ledgerd.base.runtime.clock import format_time, now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import read_secret
@@ -36,18 +38,16 @@ from ledgerd.carrier.upkeep.erasures.verification import (
     verify_erasures,
 )
 from ledgerd.carrier.upkeep.standby.link import ERASURE_ADVICE, note_erasure, read_standby_link
-from ledgerd.intake.agent.dead_letters.erasure import ErasedDataTarget, PartyTarget
-from ledgerd.intake.agent.inputs.erasure.file_erasure import FileErasure
-from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.cdr.numbers import normalize_party
-from ledgerd.intake.config.options import IntakeOptions
-from ledgerd.intake.vault.call_destinations import read_lrn
-from ledgerd.intake.vault.erasure import check_request, encode_party
-from ledgerd.intake.vault.erasure_search import batches_to_read
-from ledgerd.intake.vault.pair_settings import has_marked_calls
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.intake.vault.vault_files import ALL_MONTHS
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.cdr.numbers import normalize_party
+from ledgerd.records.partners.call_routes import CallRoute, decode_routes
+from ledgerd.records.vault.call_destinations import read_lrn
+from ledgerd.records.vault.erasure import check_request, encode_party
+from ledgerd.records.vault.erasure_search import batches_to_read
+from ledgerd.records.vault.pair_settings import has_marked_calls
+from ledgerd.records.vault.vault import Vault
+from ledgerd.records.vault.vault_files import ALL_MONTHS
+from ledgerd.setup.config.options import IntakeOptions
 
 PAIR_LINKS_REMAIN: Final = (
     "Pair links remain for ever: a partner can test a Call-ID against your shared calls, and also a number on a trunk "

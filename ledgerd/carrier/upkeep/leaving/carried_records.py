@@ -63,10 +63,10 @@ from ledgerd.carrier.billing.postings.books import Books
 from ledgerd.carrier.billing.statements.account_state import AccountState
 from ledgerd.carrier.upkeep.leaving.closed_chain import ClosedChain
 from ledgerd.carrier.upkeep.leaving.unfinal_records import IndexedRecord, UnfinalRecords, indexed_records
-from ledgerd.intake.cdr.day_keys import key_of_day
-from ledgerd.intake.cdr.partner_references import announcement_id
-from ledgerd.intake.cdr.sensitive_calls import is_reduced
-from ledgerd.intake.vault.private_parts import PrivateView
+from ledgerd.records.partners.day_keys import key_of_day
+from ledgerd.records.partners.partner_references import announcement_id
+from ledgerd.records.sensitive_calls import is_reduced
+from ledgerd.records.vault.private_parts import PrivateView
 
 BATCH_ROWS: Final = 10_000
 

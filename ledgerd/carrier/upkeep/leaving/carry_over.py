@@ -46,9 +46,9 @@ from ledgerd.carrier.upkeep.leaving.final_account import (
     open_calls,
 )
 from ledgerd.carrier.upkeep.leaving.verification import ClosingReport, stated_amount
+from ledgerd.governance.governance import not_final_error, wait_until_final
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days, format_day, format_period
-from ledgerd.remote.governance import not_final_error, wait_until_final
 
 NOTE_REASON: Final = "Open adjustments of the closed chain"
 CORRECTION_REASON: Final = "Corrected on the closed chain"

@@ -16,6 +16,7 @@ from ledger.codec import encode
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import is_present, is_regular_file, replace_file, store_error_of, sync_directory
 from ledgerd.audit.chain.export import export_chain
+from ledgerd.backup.files_to_copy import CLOSED_FILE
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import keep_owner
 from ledgerd.carrier.billing.accounts.account_money import billed_periods
@@ -26,7 +27,6 @@ from ledgerd.carrier.upkeep.leaving.archive_file import ArchivedStatement, Closi
 from ledgerd.carrier.upkeep.leaving.closed_chain import ChainFiles, ClosedChain, open_closed_chain
 from ledgerd.carrier.upkeep.leaving.final_account import open_adjustments, open_calls, open_final_accounts
 from ledgerd.carrier.upkeep.leaving.verification import ClosingReport, verify_closing_archive
-from ledgerd.node.backup.files_to_copy import CLOSED_FILE
 
 ALL_DAYS: Final = range(1 << 32)
 

@@ -26,6 +26,11 @@ from ledger.storage.durable_files import is_directory, is_present
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, space_range
 from ledger.transaction import Transaction, tx_id_of
+from ledgerd.agent.building.pending_documents import PendingDocuments
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.agent.delivery.outbox import Outbox
+from ledgerd.agent.spool.spool import Spool
+from ledgerd.agent.spool_processor import align_spool_with_outbox
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.runtime.keyfile import Token, new_token, read_key, read_secret
 from ledgerd.base.runtime.spool_files import spool_id
@@ -33,24 +38,19 @@ from ledgerd.carrier.billing.legs.call_database import FILE_NAME
 from ledgerd.carrier.service.account_api.database_socket import temporary_copy
 from ledgerd.carrier.settlement.statements.shared_accounts import SharedAccounts
 from ledgerd.client.default_tokens import use_default_tokens
-from ledgerd.intake.agent.building.pending_documents import PendingDocuments
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue
-from ledgerd.intake.agent.delivery.outbox import Outbox
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.agent.spool_processor import align_spool_with_outbox
-from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.config.options import Address, NodeConfig
-from ledgerd.intake.vault.call_destinations import find_destinations, parse_query
-from ledgerd.intake.vault.packed_transactions import read_packed
-from ledgerd.intake.vault.private_parts import PrivateView
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.governance.governance import TransactionSubmitter
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
 from ledgerd.node.api.token_for_reading import require_token_for_reading
 from ledgerd.node.programs.ledgerd import open_archive, read_genesis, serve_app
 from ledgerd.node.service.node import Node
+from ledgerd.records.partners.partner_references import PartnerReferences
+from ledgerd.records.vault.call_destinations import find_destinations, parse_query
+from ledgerd.records.vault.packed_transactions import read_packed
+from ledgerd.records.vault.private_parts import PrivateView
+from ledgerd.records.vault.vault import Vault
 from ledgerd.remote import Client
-from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.setup.config.options import Address, NodeConfig
 
 RETRY_S: Final = 0.2
 OUTBOX_BATCH: Final = 100

@@ -24,6 +24,9 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.durable_files import FULL, disk_errors, is_present, locked, replace_file, sync_directory
+from ledgerd.backup.backup_file import Root
+from ledgerd.backup.installation import service_user
+from ledgerd.backup.whole_backup import FinishedCopy
 from ledgerd.base.runtime.copies.scratch_files import remove_abandoned
 from ledgerd.base.runtime.file_owner import VOLUME_NAMES, check_owner, keep_owner
 from ledgerd.base.runtime.logs import get_log
@@ -40,9 +43,6 @@ from ledgerd.carrier.upkeep.standby.changes import (
 from ledgerd.carrier.upkeep.standby.connection import InventoryRequired, ask_primary
 from ledgerd.carrier.upkeep.standby.link import PART_BYTES_MIN, PrimaryLink, read_primary_link, write_link
 from ledgerd.carrier.upkeep.standby.received import Received
-from ledgerd.node.backup.backup_file import Root
-from ledgerd.node.backup.installation import service_user
-from ledgerd.node.backup.whole_backup import FinishedCopy
 from ledgerd.setup.carrier_location import STANDBY_COPY, is_standby
 
 INTERVAL_S: Final = 5.0

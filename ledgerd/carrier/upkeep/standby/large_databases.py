@@ -22,6 +22,7 @@ from tempfile import TemporaryFile
 from typing import IO, Final
 
 from ledger.errors import LedgerError
+from ledgerd.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.upkeep.standby.changes import (
@@ -42,7 +43,6 @@ from ledgerd.carrier.upkeep.standby.file_changes import (
     check_unchanged,
 )
 from ledgerd.carrier.upkeep.standby.listing import list_folders
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
 
 LARGE_BYTES: Final = 128 << 20
 """A smaller database is compared within an update, which takes under a second."""

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import disk_errors, locked, replace_file, sync_directory
+from ledgerd.backup.installation import STANDBY_LINK_FILE
 from ledgerd.carrier.installation.activity import record_activity
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.invitations.code import Code, parse_code
 from ledgerd.carrier.installation.machine_links import CODE_LIFETIME_MS, new_code, read_link_file
 from ledgerd.carrier.upkeep.standby.changes import Inventory, Receiver
-from ledgerd.node.backup.installation import STANDBY_LINK_FILE
 from ledgerd.setup.carrier_location import PRIMARY_LINK_FILE
 
 WAITING_ADVICE: Final = (

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, REBUILD_DIRECTORY
+from ledgerd.backup.installation import SETTLEMENT_DATABASE, STANDBY_LINK_FILE, TRAFFIC_FILES
 from ledgerd.base.runtime.copies.scratch_files import OWN_COPIES
 from ledgerd.base.runtime.file_owner import SNAPSHOTS_DIRECTORY
 from ledgerd.base.runtime.spool_files import ROUTER_COPIES
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE, STANDBY_LINK_FILE, TRAFFIC_FILES
 
 
 def compile_patterns(*patterns: str) -> re.Pattern[str]:

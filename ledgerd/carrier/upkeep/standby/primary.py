@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from ledger.errors import LedgerError
 from ledger.storage.durable_files import locked
+from ledgerd.backup.books_gap import open_books_gap, read_books_gap
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.installation.invitations.code import SECRET_BYTES
@@ -29,8 +30,7 @@ from ledgerd.carrier.upkeep.standby.file_changes import CopiedFile, Copy, FileOp
 from ledgerd.carrier.upkeep.standby.large_databases import LargeDatabases
 from ledgerd.carrier.upkeep.standby.link import PATH, StandbyLink, StandbyRequest, read_standby_link, write_link
 from ledgerd.carrier.upkeep.standby.snapshot import Update, oldest_database_ms, stream_snapshot
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.backup.books_gap import open_books_gap, read_books_gap
+from ledgerd.records.vault.vault import Vault
 
 KEEP_ALIVE_S: Final = 5.0
 SEND_TIMEOUT_S: Final = 30.0

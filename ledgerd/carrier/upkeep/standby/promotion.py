@@ -15,6 +15,8 @@ from msgspec.structs import replace
 
 from ledger.errors import PeerError
 from ledger.storage.durable_files import is_present, sync_directory
+from ledgerd.backup.backup import finish_store
+from ledgerd.backup.whole_backup import mark_as_restored
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.file_owner import check_owner, give_to_owner
 from ledgerd.carrier.upkeep.standby.connection import (
@@ -28,8 +30,6 @@ from ledgerd.carrier.upkeep.standby.connection import (
 from ledgerd.carrier.upkeep.standby.follower import check_is_complete, locked_standby, update_copy
 from ledgerd.carrier.upkeep.standby.link import PrimaryLink, read_primary_link, write_link
 from ledgerd.carrier.upkeep.standby.received import RECEIVED_FOLDER
-from ledgerd.node.backup.backup import finish_store
-from ledgerd.node.backup.whole_backup import mark_as_restored
 from ledgerd.setup.carrier_location import PRIMARY_LINK_FILE, SETTINGS_FILE, STANDBY_COPY
 
 STOP_TIMEOUT_S: Final = 120.0

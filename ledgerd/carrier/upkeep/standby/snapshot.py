@@ -21,6 +21,7 @@ from tempfile import TemporaryFile
 from typing import IO, Final, NamedTuple
 
 from ledger.storage.durable_files import is_directory
+from ledgerd.backup.installation import SETTLEMENT_DATABASE
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.upkeep.standby import large_databases
@@ -35,8 +36,7 @@ from ledgerd.carrier.upkeep.standby.file_changes import (
     check_unchanged,
 )
 from ledgerd.carrier.upkeep.standby.listing import Listing, Version, is_service_folder, list_folders, version_of
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.backup.installation import SETTLEMENT_DATABASE
+from ledgerd.records.vault.vault import Vault
 
 ATTEMPTS_MAX: Final = 8
 _POSITIONS: Final = "agent/watch/"

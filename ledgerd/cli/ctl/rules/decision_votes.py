@@ -20,12 +20,12 @@ from ledgerd.base.runtime.clock import format_time
 from ledgerd.cli.common.output import escape_controls, print_json, print_line
 from ledgerd.cli.ctl.halt_check import check_seats
 from ledgerd.cli.ctl.signing import GovernanceOptions
-from ledgerd.remote.decision_changes import ChainRules, contains_changes, decision_of
-from ledgerd.remote.decision_text import describe_changes
-from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
-from ledgerd.remote.governance import TransactionSubmitter
-from ledgerd.remote.quorum import member_weights, missing_approval_lines
-from ledgerd.remote.votes import decision_period_ms
+from ledgerd.governance.decision_changes import ChainRules, contains_changes, decision_of
+from ledgerd.governance.decision_text import describe_changes
+from ledgerd.governance.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
+from ledgerd.governance.governance import TransactionSubmitter
+from ledgerd.governance.quorum import member_weights, missing_approval_lines
+from ledgerd.governance.votes import decision_period_ms
 
 OPEN_MS: Final = 30 * DAY_MS
 """How long a vote on a rule or a level stays open after its earliest date."""

@@ -26,11 +26,11 @@ from ledgerd.cli.ctl.rules.level_options import SafeguardOptions, parse_levels
 from ledgerd.cli.ctl.rules.level_trial import describe_settings_below, print_trial, run_trial
 from ledgerd.cli.ctl.rules.level_why import why
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
-from ledgerd.levels.established import Judge
+from ledgerd.governance.decisions import RuleChangeRequest
+from ledgerd.governance.level_terms import uses_energy
+from ledgerd.governance.levels.established import Judge
+from ledgerd.governance.service_level import Level, explain_level, format_limit, reasons_of, tested_paths
 from ledgerd.remote.api_client import ApiFault, Client
-from ledgerd.remote.decisions import RuleChangeRequest
-from ledgerd.remote.level_terms import uses_energy
-from ledgerd.remote.service_level import Level, explain_level, format_limit, reasons_of, tested_paths
 
 level_app = command_group("Vote on service levels, and see which members meet them.")
 

@@ -16,9 +16,9 @@ import typer
 from ledger.errors import ConfigError, FieldError
 from ledger.models.carbon import intensity_mg_per_kwh
 from ledgerd.cli.common.options import refuse_unused_options
-from ledgerd.intake.cdr.energy_defaults import find_intensity_table, zone_or_country
-from ledgerd.remote.level_terms import CARBON_FIELD, DEFAULT_POWER_MW, Safeguards, uses_energy
-from ledgerd.remote.service_level import Level, make_level, make_levels, parse_limit, tested_paths
+from ledgerd.governance.level_terms import CARBON_FIELD, DEFAULT_POWER_MW, Safeguards, uses_energy
+from ledgerd.governance.service_level import Level, make_level, make_levels, parse_limit, tested_paths
+from ledgerd.records.energy.energy_defaults import find_intensity_table, zone_or_country
 
 ARGUMENTS: Final = {"name": "NAME", "bad": "BAD", "of": "--of", "max": "--max", "cleanest_grid": "--cleanest-grid"}
 _AMOUNT: Final = r"([0-9]{1,4}(?:\.[0-9]{1,3})?) ?"

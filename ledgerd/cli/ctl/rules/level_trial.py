@@ -13,14 +13,14 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.base.schemas.levels import LevelResult
 from ledgerd.cli.common.level_output import print_grids, result_rows
 from ledgerd.cli.common.output import print_line, print_rows
-from ledgerd.intake.cdr.energy_defaults import DEVICES
-from ledgerd.levels.counting_loop import Conditions
-from ledgerd.levels.results import level_result
-from ledgerd.levels.tally import BlockCounter, MonthTally
+from ledgerd.governance.level_terms import DEFAULT_POWER_MW, format_thousandths
+from ledgerd.governance.levels.counting_loop import Conditions
+from ledgerd.governance.levels.results import level_result
+from ledgerd.governance.levels.tally import BlockCounter, MonthTally
+from ledgerd.governance.service_level import Level, reasons_of
+from ledgerd.records.energy.energy_defaults import DEVICES
 from ledgerd.remote.api_client import Client
 from ledgerd.remote.exported_chain import height_since, open_export
-from ledgerd.remote.level_terms import DEFAULT_POWER_MW, format_thousandths
-from ledgerd.remote.service_level import Level, reasons_of
 
 
 class Trial(NamedTuple):

@@ -18,10 +18,10 @@ from ledgerd.base.schemas.levels import CauseGroup, LevelCauses, LevelDay
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.common.output import print_json, print_line, print_rows
 from ledgerd.cli.ctl.signing import GovernanceOptions
-from ledgerd.levels.results import allowance_left, format_share
-from ledgerd.levels.tally import date_of
+from ledgerd.governance.levels.results import allowance_left, format_share
+from ledgerd.governance.levels.tally import date_of
+from ledgerd.governance.service_level import format_limit
 from ledgerd.remote.api_client import ApiFault
-from ledgerd.remote.service_level import format_limit
 
 
 @expand_option_classes

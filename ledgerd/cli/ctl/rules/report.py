@@ -19,9 +19,10 @@ from ledgerd.cli.common.options import NodeAccessOptions, expand_option_classes
 from ledgerd.cli.common.output import print_line, write_new_file
 from ledgerd.cli.ctl.rules.level import fetch_genesis, fetch_month
 from ledgerd.cli.ctl.signing import SubmitKeyFile
-from ledgerd.levels.energy_sources import describe_without_records
-from ledgerd.levels.established import Judge, describe_doubt
-from ledgerd.levels.report_file import (
+from ledgerd.governance.governance import TransactionSubmitter
+from ledgerd.governance.levels.energy_sources import describe_without_records
+from ledgerd.governance.levels.established import Judge, describe_doubt
+from ledgerd.governance.levels.report_file import (
     BlockProof,
     Report,
     heights_to_prove,
@@ -29,13 +30,12 @@ from ledgerd.levels.report_file import (
     sign_report,
     verify_report,
 )
-from ledgerd.levels.report_pdf import report_pdf
-from ledgerd.levels.report_tables import report_csv
-from ledgerd.levels.results import describe_range, describe_result
-from ledgerd.levels.tally import month_of
+from ledgerd.governance.levels.report_pdf import report_pdf
+from ledgerd.governance.levels.report_tables import report_csv
+from ledgerd.governance.levels.results import describe_range, describe_result
+from ledgerd.governance.levels.tally import month_of
 from ledgerd.remote.api_client import ApiFault, Client
 from ledgerd.remote.exported_chain import open_export
-from ledgerd.remote.governance import TransactionSubmitter
 
 
 @expand_option_classes

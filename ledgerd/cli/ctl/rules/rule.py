@@ -20,11 +20,11 @@ from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.ctl.rules.decision_votes import OPEN_MS, AfterDays, ProposalOptions, propose_decision
 from ledgerd.cli.ctl.rules.upgrade import print_trial
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
-from ledgerd.remote.decisions import RuleChangeRequest
-from ledgerd.remote.rule_translation import translate_rule
-from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules
-from ledgerd.remote.rule_words import VERDICT_WORDS, rule_consequences, rule_in_words
-from ledgerd.remote.service_level import is_reserved_name
+from ledgerd.governance.decisions import RuleChangeRequest
+from ledgerd.governance.rule_translation import translate_rule
+from ledgerd.governance.rule_trial import WrittenRuleCheck, try_rules
+from ledgerd.governance.rule_words import VERDICT_WORDS, rule_consequences, rule_in_words
+from ledgerd.governance.service_level import is_reserved_name
 
 rule_app = command_group("Write, test and propose rules for calls.")
 

@@ -27,12 +27,12 @@ from ledgerd.cli.ctl.rules.decision_votes import (
     read_open_decision,
 )
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
-from ledgerd.remote.decision_text import describe_changes, describe_rule_consequences, rule_sentence
-from ledgerd.remote.decisions import RuleChangeRequest, find_decision, submit_signature
-from ledgerd.remote.governance import TransactionSubmitter
-from ledgerd.remote.quorum import describe_missing_approvals, member_weights
-from ledgerd.remote.rule_trial import RuleTrial, rules_after, try_rules
-from ledgerd.remote.votes import decision_period_ms
+from ledgerd.governance.decision_text import describe_changes, describe_rule_consequences, rule_sentence
+from ledgerd.governance.decisions import RuleChangeRequest, find_decision, submit_signature
+from ledgerd.governance.governance import TransactionSubmitter
+from ledgerd.governance.quorum import describe_missing_approvals, member_weights
+from ledgerd.governance.rule_trial import RuleTrial, rules_after, try_rules
+from ledgerd.governance.votes import decision_period_ms
 
 upgrade_app = command_group("Change the chain's protocol version, rules and parameters by vote.")
 

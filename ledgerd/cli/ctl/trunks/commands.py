@@ -30,6 +30,9 @@ from ledgerd.carrier.mediation.trunks.trunks_file import (
     write_one_sided_calls,
     write_trunks,
 )
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.transfers import Transfer
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.node_or_carrier import NodeUrl, find_node
@@ -37,10 +40,7 @@ from ledgerd.cli.common.options import Json, TokenFile, refuse_unused_options, w
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
 from ledgerd.cli.ctl.trunks.on_node import assign_on_node, declare_on_node, list_node_trunks, remove_on_node
 from ledgerd.cli.ctl.trunks.output import print_declared, print_preview, print_proposals, print_seen
-from ledgerd.intake.cdr.pair_linker import PairTrunk
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.intake.cdr.trunks.transfers import Transfer
+from ledgerd.records.partners.pair_linker import PairTrunk
 from ledgerd.remote import Client
 
 trunks_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Show and assign the trunks of your partners.")

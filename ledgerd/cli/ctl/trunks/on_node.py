@@ -13,13 +13,13 @@ import msgspec
 from ledger.errors import ConfigError
 from ledgerd.base.schemas.pairs import PairAdvice
 from ledgerd.carrier.mediation.trunks.trunks_file import format_trunk, parse_trunk
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, is_same_network
+from ledgerd.cdr.trunks.transfers import unused_name
 from ledgerd.cli.common.output import print_json, print_line, print_rows
 from ledgerd.cli.ctl.trunks.output import describe_conditions, print_seen
 from ledgerd.cli.ctl.trunks.pairs import print_advice
-from ledgerd.intake.cdr.pair_linker import PairTrunk
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD, is_same_network
-from ledgerd.intake.cdr.trunks.transfers import unused_name
+from ledgerd.records.partners.pair_linker import PairTrunk
 from ledgerd.remote import Client
 
 PATH: Final = "/v1/pair-trunks"

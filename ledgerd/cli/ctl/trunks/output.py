@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from ledgerd.carrier.mediation.trunks.trunk_views import PricedNumber, TrunkPreview, TrunkProposals
 from ledgerd.carrier.mediation.trunks.trunks_file import format_trunk
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.cli.common.output import escape_unprintable, print_line, print_rows
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 
 SHOWN = 30
 

@@ -42,17 +42,17 @@ from ledgerd.base.schemas.calls import (
     VerdictRequest,
     VerdictResponse,
 )
+from ledgerd.call_verification import numbering
+from ledgerd.call_verification.alarms import Alarm
+from ledgerd.call_verification.announcements import ID_BYTES, IncomingCall
+from ledgerd.call_verification.numbers import is_number_withheld, restore_plus
+from ledgerd.call_verification.registrations import UserLocation
+from ledgerd.call_verification.service.call_results import VERDICT_NAMES, VerdictResult
+from ledgerd.call_verification.service.call_service import CallService
+from ledgerd.call_verification.service.call_verification import CallVerification
+from ledgerd.call_verification.service.proxy_monitor import ProxyMonitor
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.query_parameters import number_in
-from ledgerd.node.calls import numbering
-from ledgerd.node.calls.alarms import Alarm
-from ledgerd.node.calls.announcements import ID_BYTES, IncomingCall
-from ledgerd.node.calls.numbers import is_number_withheld, restore_plus
-from ledgerd.node.calls.registrations import UserLocation
-from ledgerd.node.calls.service.call_results import VERDICT_NAMES, VerdictResult
-from ledgerd.node.calls.service.call_service import CallService
-from ledgerd.node.calls.service.call_verification import CallVerification
-from ledgerd.node.calls.service.proxy_monitor import ProxyMonitor
 
 ROLE: Final = "calls"
 """The role that a proxy's token needs."""

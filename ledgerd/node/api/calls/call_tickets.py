@@ -15,8 +15,8 @@ from typing import Any, Final
 
 import msgspec
 
+from ledgerd.call_verification.service.user_subscriptions import UserCall
 from ledgerd.node.api.backend import Subscription
-from ledgerd.node.calls.service.user_subscriptions import UserCall
 
 MAC_BYTES: Final = 32
 

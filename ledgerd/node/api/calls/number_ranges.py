@@ -18,11 +18,11 @@ from ledger.number_entries import NumberRangeEntry, Prefix
 from ledger.readable_json import to_readable
 from ledger.state.numbering import open_votes
 from ledgerd.base.schemas import numbers as schemas
+from ledgerd.call_verification.numbering import Numbering
+from ledgerd.call_verification.prefixes import parse_digits
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.query_parameters import number_in
 from ledgerd.node.api.views import block_position_view, head_time_ms
-from ledgerd.node.calls.numbering import Numbering
-from ledgerd.node.calls.prefixes import parse_digits
 
 COUNT_MAX: Final = 1_000
 

@@ -12,11 +12,11 @@ from ledgerd.base.http.routes import JSON, Content, Parameter, Route, between, f
 from ledgerd.base.schemas import calls, numbers
 from ledgerd.base.schemas.submissions import RecordResult
 from ledgerd.base.schemas.types import choices, matching
-from ledgerd.intake.cdr.carbon_routing import CALL_DURATION_S, CODEC_DEFAULT
+from ledgerd.call_verification.interconnection_ranking import HALF
 from ledgerd.node.api.calls import call_endpoints, number_ranges, routing, user_endpoints
 from ledgerd.node.api.ingest.routes import EXAMPLE_RECORD, stored_responses
 from ledgerd.node.api.parameters import MEMBER_FILTER, count_parameter
-from ledgerd.node.calls.interconnection_ranking import HALF
+from ledgerd.records.energy.carbon_routing import CALL_DURATION_S, CODEC_DEFAULT
 
 _Digits = text(matching(r"^(\+|00)?[1-9][-0-9 ().]{0,14}$", "+44 20 7183"))
 _POP: Final = (

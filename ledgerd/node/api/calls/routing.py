@@ -17,7 +17,18 @@ from ledger.readable_json import from_readable, to_readable
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.schemas import numbers as schemas
-from ledgerd.intake.cdr.carbon_routing import (
+from ledgerd.call_verification.interconnection_ranking import HALF, GridZoneQuality, RankedPoint, rank_points
+from ledgerd.call_verification.numbers import restore_plus
+from ledgerd.call_verification.registrations import Registration
+from ledgerd.call_verification.revoked_certificates import link_id
+from ledgerd.call_verification.service.user_registrations import UserRegistrations
+from ledgerd.node.api.calls.call_endpoints import read_json_body
+from ledgerd.node.api.context import CONTEXT, Context
+from ledgerd.node.api.query_parameters import number_in
+from ledgerd.node.api.records.record_endpoints import TABLE
+from ledgerd.node.api.records.table.record_table import RecordTable
+from ledgerd.node.core.submissions import Overloaded
+from ledgerd.records.energy.carbon_routing import (
     CALL_DURATION_S,
     CODEC_DEFAULT,
     TypicalCall,
@@ -25,17 +36,6 @@ from ledgerd.intake.cdr.carbon_routing import (
     parse_pop,
     rank_pops,
 )
-from ledgerd.node.api.calls.call_endpoints import read_json_body
-from ledgerd.node.api.context import CONTEXT, Context
-from ledgerd.node.api.query_parameters import number_in
-from ledgerd.node.api.records.record_endpoints import TABLE
-from ledgerd.node.api.records.table.record_table import RecordTable
-from ledgerd.node.calls.interconnection_ranking import HALF, GridZoneQuality, RankedPoint, rank_points
-from ledgerd.node.calls.numbers import restore_plus
-from ledgerd.node.calls.registrations import Registration
-from ledgerd.node.calls.revoked_certificates import link_id
-from ledgerd.node.calls.service.user_registrations import UserRegistrations
-from ledgerd.node.core.submissions import Overloaded
 
 QUALITY_AGE_S_MAX: Final = 60.0
 """Age at which the cached quality of points of interconnection is refreshed."""

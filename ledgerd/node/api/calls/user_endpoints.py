@@ -19,6 +19,19 @@ from ledger.readable_json import from_readable
 from ledgerd.base.http.errors import Forbidden, NotFound
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.schemas import numbers as schemas
+from ledgerd.call_verification.arrived_calls import FIRST_FAILURE
+from ledgerd.call_verification.messages import CallEnd
+from ledgerd.call_verification.registrations import number_hash
+from ledgerd.call_verification.sent_calls import DURATION_TOLERANCE_MS
+from ledgerd.call_verification.service.user_registrations import UserRegistrations
+from ledgerd.call_verification.service.user_subscriptions import UserCall, UserSubscriptions
+from ledgerd.call_verification.user_signing_hashes import (
+    RANDOM_BYTES,
+    Challenges,
+    decision_digest,
+    record_digest,
+    subscription_digest,
+)
 from ledgerd.client.errors import InvalidReceipt
 from ledgerd.client.receipt_file import check_revealed
 from ledgerd.node.api.calls.call_endpoints import read_json_body
@@ -27,19 +40,6 @@ from ledgerd.node.api.chain.streamed_responses import stream_events
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.ingest.batch import BatchDocument, store_documents
 from ledgerd.node.api.ingest.endpoints import json_record_intake
-from ledgerd.node.calls.arrived_calls import FIRST_FAILURE
-from ledgerd.node.calls.messages import CallEnd
-from ledgerd.node.calls.registrations import number_hash
-from ledgerd.node.calls.sent_calls import DURATION_TOLERANCE_MS
-from ledgerd.node.calls.service.user_registrations import UserRegistrations
-from ledgerd.node.calls.service.user_subscriptions import UserCall, UserSubscriptions
-from ledgerd.node.calls.user_signing_hashes import (
-    RANDOM_BYTES,
-    Challenges,
-    decision_digest,
-    record_digest,
-    subscription_digest,
-)
 
 CLOCK_TOLERANCE_MS: Final = 60_000
 """How much a user's clock may differ from the node's."""

@@ -26,9 +26,8 @@ from ledgerd.base.http.probes import readiness_response
 from ledgerd.base.runtime.disk_usage import free_bytes
 from ledgerd.base.schemas import chain as schemas
 from ledgerd.base.schemas.types import JsonObject, Readable
-from ledgerd.intake.vault.expired_records import ExpiredRecord, find_expired
-from ledgerd.intake.vault.void_transactions import read_setup_time
-from ledgerd.levels.tally import month_of
+from ledgerd.governance.levels.tally import month_of
+from ledgerd.governance.service_level import Level, level_of
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.chain.waiting import wait_if_preferred
@@ -36,7 +35,8 @@ from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.ingest.record_parsing import private_part_view
 from ledgerd.node.api.month_levels import levels_of_month
 from ledgerd.node.core.monitoring.node_status import KEY_REFUSED, NodeStatus, PeerInfo
-from ledgerd.remote.service_level import Level, level_of
+from ledgerd.records.vault.expired_records import ExpiredRecord, find_expired
+from ledgerd.records.vault.void_transactions import read_setup_time
 
 TX_ID: Final = re.compile("[0-9a-f]{64}")
 STATUSES_MAX: Final = 64

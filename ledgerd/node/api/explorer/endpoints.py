@@ -30,7 +30,7 @@ from ledgerd.audit.proofs.voting_sets import genesis_voting_set
 from ledgerd.base.runtime.logs import run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas import explorer as schemas
-from ledgerd.intake.cdr.platforms.quality.codec_values import has_published_values
+from ledgerd.cdr.platforms.quality.codec_values import has_published_values
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT, Context

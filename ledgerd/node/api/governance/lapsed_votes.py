@@ -23,10 +23,10 @@ from ledgerd.base.runtime.logs import get_log, run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.runtime.ticks import poll_until
 from ledgerd.base.schemas.governance import LapsedVote, OpenVote
+from ledgerd.governance.decision_changes import ChainRules
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.views import head_time_ms
-from ledgerd.remote.decision_changes import ChainRules
 
 ROW: Final = KeySpace.META.value + b"lapsed-votes"
 POLL_S: Final = 1.0

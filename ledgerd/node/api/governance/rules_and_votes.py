@@ -14,6 +14,9 @@ from ledger.rules.ruleset import MODULES
 from ledger.state_entries import WrittenRule
 from ledgerd.base.schemas import governance as schemas
 from ledgerd.base.schemas.levels import ExplainedLevel
+from ledgerd.governance.rule_words import rule_consequences, rule_in_words
+from ledgerd.governance.service_level import explain_level, level_of, levels_in
+from ledgerd.governance.votes import open_votes
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.governance.endpoints import decisions_view, proposals_view
@@ -21,9 +24,6 @@ from ledgerd.node.api.governance.lapsed_votes import LAPSED_VOTES
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB
 from ledgerd.node.api.levels.current_month import breaches_of, warnings_of
 from ledgerd.node.api.views import block_position_view
-from ledgerd.remote.rule_words import rule_consequences, rule_in_words
-from ledgerd.remote.service_level import explain_level, level_of, levels_in
-from ledgerd.remote.votes import open_votes
 
 
 async def get_governance(request: web.Request) -> schemas.Governance:

@@ -9,15 +9,15 @@ import msgspec
 from ledger.errors import LedgerError
 from ledger.state.daily_record_digests import earliest_setup_minute
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.agent.building.build_results import BuiltRecord
+from ledgerd.agent.building.record_builder import AwaitedRecord, rules_of_state
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.base.http.errors import CallEndsInFuture
-from ledgerd.intake.agent.building.build_results import BuiltRecord
-from ledgerd.intake.agent.building.record_builder import AwaitedRecord, rules_of_state
-from ledgerd.intake.agent.chain_agent import ChainAgent
-from ledgerd.intake.cdr.call_routes import RoutingSlip, encode_slip
-from ledgerd.intake.cdr.record_checks import EndsInFuture
 from ledgerd.node.api.context import Context
 from ledgerd.node.api.ingest.batch import Parsed
-from ledgerd.node.api.record_intake import IncomingRecord
+from ledgerd.node.api.record_submitter import IncomingRecord
+from ledgerd.records.partners.call_routes import RoutingSlip, encode_slip
+from ledgerd.records.record_checks import EndsInFuture
 
 
 async def build_cdrs(context: Context, documents: Sequence[bytes], *, is_routed: bool) -> list[Parsed]:

@@ -23,12 +23,12 @@ from ledgerd.base.http.json_responses import json_response, problem_response
 from ledgerd.base.runtime.logs import log_refusal
 from ledgerd.base.schemas import submissions as schemas
 from ledgerd.base.tables.encodings import decode_file
-from ledgerd.intake.agent.inputs.document_reader import BEGIN_BYTES, read_documents
-from ledgerd.intake.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
-from ledgerd.intake.cdr.platforms.base import decode_json
-from ledgerd.intake.cdr.platforms.json_text import has_object_per_line, split_json_objects
-from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
-from ledgerd.node.api.record_intake import IncomingRecord, Outcome, RecordStore, StoredRecordResult
+from ledgerd.cdr.files.document_reader import BEGIN_BYTES, read_documents
+from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
+from ledgerd.cdr.platforms.base import decode_json
+from ledgerd.cdr.platforms.json_text import has_object_per_line, split_json_objects
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
+from ledgerd.node.api.record_submitter import IncomingRecord, Outcome, RecordStore, StoredRecordResult
 
 WHOLE_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 """Larger bodies are parsed one document at a time, because the whole body would take ten times its size when decoded.

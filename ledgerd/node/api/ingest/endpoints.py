@@ -14,12 +14,12 @@ from ledger.codec import decode_noncanonical
 from ledger.emergency_priority import URGENT_BYTES_MAX
 from ledger.errors import AllowanceExceeded, EncodingError, FieldError, LedgerError
 from ledger.transaction import TRANSACTION_BYTES_MAX, Transaction, tx_id_of
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.base.http.errors import NotConfigured, NotFound, Overloaded, SomeRecordsRefused, status_of
 from ledgerd.base.http.json_responses import json_response, problem_response
 from ledgerd.base.http.request_bodies import count_body_memory, read_body
 from ledgerd.base.schemas.submissions import Refused, TransactionResult, TransactionResults
-from ledgerd.intake.agent.spool_service import SpoolService
-from ledgerd.intake.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
+from ledgerd.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT, ROUTER, VIEWED_PARTNER, Context
 from ledgerd.node.api.ingest.awaited_cdrs import build_cdrs
 from ledgerd.node.api.ingest.batch import (
@@ -34,7 +34,7 @@ from ledgerd.node.api.ingest.batch import (
 from ledgerd.node.api.ingest.record_parsing import parse_json_record
 from ledgerd.node.api.ingest.spooled_posts import prefers_async, spool_body, spool_post
 from ledgerd.node.api.ingest.waiting_cdrs import QuestionFilter
-from ledgerd.node.api.record_intake import IncomingRecord, RecordSubmitter
+from ledgerd.node.api.record_submitter import IncomingRecord, RecordSubmitter
 from ledgerd.node.api.vault_reader import VaultReader
 from ledgerd.node.core.other_minutes import OTHER_SETUP, OtherMinutes, own_records
 from ledgerd.node.core.submissions import SubmissionResult

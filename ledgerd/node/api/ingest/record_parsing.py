@@ -17,19 +17,19 @@ from ledger.readable_json import from_readable
 from ledger.rules.record_flags import flags_of
 from ledger.state.daily_record_digests import earliest_setup_minute
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.agent.delivery.outbox import NO_DOCUMENT
 from ledgerd.base.http.errors import CallEndsInFuture
 from ledgerd.base.schemas.chain import PrivateShown, ShreddedField
 from ledgerd.base.schemas.submissions import PrivateField, RecordIn, RecordRoute
-from ledgerd.intake.agent.delivery.outbox import NO_DOCUMENT
-from ledgerd.intake.cdr.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, encode_routes
-from ledgerd.intake.cdr.platforms.base import can_encode_utf8
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
-from ledgerd.intake.cdr.platforms.masked_errors import mask_values
-from ledgerd.intake.cdr.record_checks import EndsInFuture, TooLate, check_valid
-from ledgerd.intake.vault.private_parts import KEY_MISSING, PrivateView
-from ledgerd.intake.vault.vault import VaultEntry
+from ledgerd.cdr.platforms.base import can_encode_utf8
+from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.node.api.backend import Backend
-from ledgerd.node.api.record_intake import IncomingRecord
+from ledgerd.node.api.record_submitter import IncomingRecord
+from ledgerd.records.partners.call_routes import FROM_PARTNER, TO_PARTNER, CallRoute, encode_routes
+from ledgerd.records.record_checks import EndsInFuture, TooLate, check_valid
+from ledgerd.records.vault.private_parts import KEY_MISSING, PrivateView
+from ledgerd.records.vault.vault import VaultEntry
 
 _PRIVATE_FIELD_KEYS: Final = frozenset(PrivateField.__struct_fields__)
 

@@ -10,13 +10,13 @@ import asyncio
 from aiohttp import web
 
 from ledger.errors import LedgerError
+from ledgerd.agent.http_api import AgentHttpApi, reply_to_post
+from ledgerd.agent.sources.spooler import IntakeResult
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.base.http.messages import Head, Reply
 from ledgerd.base.http.preferences import read_preferences
 from ledgerd.base.http.request_bodies import count_body_memory, read_any_body
-from ledgerd.intake.agent.http_api import AgentHttpApi, reply_to_post
-from ledgerd.intake.agent.inputs.intake import IntakeResult
-from ledgerd.intake.agent.spool_service import SpoolService
-from ledgerd.intake.cdr.platforms.base import DocumentKind
+from ledgerd.cdr.platforms.base import DocumentKind
 
 
 def prefers_async(request: web.Request) -> bool:

@@ -13,13 +13,13 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.emergency_priority import is_urgent_record
+from ledgerd.agent.dead_letters.waiting_cdrs import Waiting
+from ledgerd.agent.spool.frames import Frame
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.intake.agent.dead_letters.waiting_cdrs import Waiting
-from ledgerd.intake.agent.spool.frames import Frame
-from ledgerd.intake.agent.spool_service import SpoolService
-from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
+from ledgerd.cdr.platforms.base import DocumentKind, FoundDocument
 from ledgerd.node.api.ingest.batch import Parsed
-from ledgerd.node.api.record_intake import IncomingRecord, Outcome, RecordStore, StoredRecordResult
+from ledgerd.node.api.record_submitter import IncomingRecord, Outcome, RecordStore, StoredRecordResult
 
 AWAITS_REPORTS: Final = "the call waits for its quality reports"
 

@@ -23,12 +23,11 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.month_blocks import has_call_shape, month_span_ms
 from ledgerd.base.http.routes import Parameter, Route
 from ledgerd.base.schemas.levels import LevelCauses, LevelCausesAnswer, LevelDay
-from ledgerd.intake.vault.call_destinations import shown_digits
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.levels.causes import ERASED, UNKNOWN, CauseCounter, PrivateGroups
-from ledgerd.levels.counting_loop import Conditions, LevelCounts
-from ledgerd.levels.level_history import read_final_block, read_final_header
-from ledgerd.levels.tally import MonthTally, date_of, judge_calls, month_of
+from ledgerd.governance.levels.causes import ERASED, UNKNOWN, CauseCounter, PrivateGroups
+from ledgerd.governance.levels.counting_loop import Conditions, LevelCounts
+from ledgerd.governance.levels.level_history import read_final_block, read_final_header
+from ledgerd.governance.levels.tally import MonthTally, date_of, judge_calls, month_of
+from ledgerd.governance.service_level import Level
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.day_parameters import DAY, read_day, read_days
@@ -37,7 +36,8 @@ from ledgerd.node.api.long_requests import WAIT_S, LongRequests
 from ledgerd.node.api.month_levels import find_level, stored_final
 from ledgerd.node.api.records.own_fields import ends_of, is_erased, require_vault
 from ledgerd.node.api.vault_reader import VaultReader
-from ledgerd.remote.service_level import Level
+from ledgerd.records.vault.call_destinations import shown_digits
+from ledgerd.records.vault.vault import Vault
 
 SAMPLE_CALLS: Final = 200_000
 """Of more covered calls, about this many are decrypted."""

@@ -31,12 +31,12 @@ from ledgerd.audit.chain.raw_blocks import read_final_block_range
 from ledgerd.base.runtime.clock import steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.ticks import poll_until
-from ledgerd.levels.counting_loop import TRAFFIC, Conditions
-from ledgerd.levels.level_history import read_final_block, read_final_header
-from ledgerd.levels.tally import BlockCounter, Tally, month_of
+from ledgerd.governance.levels.counting_loop import TRAFFIC, Conditions
+from ledgerd.governance.levels.level_history import read_final_block, read_final_header
+from ledgerd.governance.levels.tally import BlockCounter, Tally, month_of
+from ledgerd.governance.service_level import levels_in
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.levels.stored_tally import RECENT_MS, StoredTally, read_tally
-from ledgerd.remote.service_level import levels_in
 
 JOB: Final = "counting service levels"
 POLL_S: Final = 1.0

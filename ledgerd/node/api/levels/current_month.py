@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.schemas.levels import Breach, LevelResult, LevelWarning, MonthResults
-from ledgerd.levels.counting_loop import TRAFFIC, Conditions
-from ledgerd.levels.established import Judge
-from ledgerd.levels.measured_shares import find_collapses
-from ledgerd.levels.results import (
+from ledgerd.governance.levels.counting_loop import TRAFFIC, Conditions
+from ledgerd.governance.levels.established import Judge
+from ledgerd.governance.levels.measured_shares import find_collapses
+from ledgerd.governance.levels.results import (
     AdoptedLevel,
     CountedRange,
     MonthLevels,
@@ -20,9 +20,9 @@ from ledgerd.levels.results import (
     is_worth_a_warning,
     month_results,
 )
+from ledgerd.governance.service_level import Level, levels_in
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.levels.counting_job import CountingJob
-from ledgerd.remote.service_level import Level, levels_in
 
 
 class CurrentMonth(NamedTuple):

@@ -21,11 +21,13 @@ from ledgerd.base.runtime.logs import run_in_background
 from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.base.schemas.levels import LevelMonth
 from ledgerd.base.schemas.types import MemberName, matching
-from ledgerd.levels.energy_sources import describe_without_records
-from ledgerd.levels.established import Judge
-from ledgerd.levels.level_history import StoredVotes, read_final_header
-from ledgerd.levels.results import CountedRange, MonthLevels, level_in, month_results, only_member
-from ledgerd.levels.tally import Tally, month_of
+from ledgerd.governance.level_terms import CARBON_FIELD
+from ledgerd.governance.levels.energy_sources import describe_without_records
+from ledgerd.governance.levels.established import Judge
+from ledgerd.governance.levels.level_history import StoredVotes, read_final_header
+from ledgerd.governance.levels.results import CountedRange, MonthLevels, level_in, month_results, only_member
+from ledgerd.governance.levels.tally import Tally, month_of
+from ledgerd.governance.service_level import explain_level, tested_paths
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB, CountingJob, MonthBlocks, find_month_blocks
@@ -33,8 +35,6 @@ from ledgerd.node.api.levels.energy import read_member_energy
 from ledgerd.node.api.levels.metrics import LevelMetrics
 from ledgerd.node.api.long_requests import WAIT_S
 from ledgerd.node.api.month_levels import stored_final
-from ledgerd.remote.level_terms import CARBON_FIELD
-from ledgerd.remote.service_level import explain_level, tested_paths
 
 
 def set_up(app: web.Application) -> None:
@@ -62,7 +62,7 @@ async def get_levels(request: web.Request) -> LevelMonth:
 async def get_report(request: web.Request) -> web.Response:
     """Return a member's monthly report as an unsigned PDF."""
     # Imported late: few nodes ever write a PDF.
-    from ledgerd.levels.report_pdf import report_pdf
+    from ledgerd.governance.levels.report_pdf import report_pdf
 
     month = request.match_info["month"]
     member_id = request.match_info["member_id"]

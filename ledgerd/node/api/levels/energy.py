@@ -25,8 +25,7 @@ from ledgerd.base.http.routes import Binary, Content, Parameter, Route
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.schemas.types import MemberName
 from ledgerd.base.tables.rendering import render_csv, render_workbook
-from ledgerd.intake.cdr.energy_defaults import describe_assumptions
-from ledgerd.levels.energy_report import (
+from ledgerd.governance.levels.energy_report import (
     EnergyByMethod,
     EnergySums,
     GroupSums,
@@ -37,8 +36,8 @@ from ledgerd.levels.energy_report import (
     month_energy,
     months_table,
 )
-from ledgerd.levels.energy_sources import METHOD, describe_tables
-from ledgerd.levels.meter_readings import (
+from ledgerd.governance.levels.energy_sources import METHOD, describe_tables
+from ledgerd.governance.levels.meter_readings import (
     READINGS_FILE,
     MeteredMonth,
     MeterReading,
@@ -46,11 +45,12 @@ from ledgerd.levels.meter_readings import (
     parse_months,
     read_meter_readings,
 )
-from ledgerd.levels.tally import month_of
+from ledgerd.governance.levels.tally import month_of
 from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.records.columns import ENERGY_MJ, TALK_MS
 from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE
 from ledgerd.node.api.records.table.connections import Session
+from ledgerd.records.energy.energy_defaults import describe_assumptions
 
 BODY_BYTES_MAX: Final = 1_024
 ESTIMATES: Final = (

@@ -13,12 +13,12 @@ from prometheus_client.registry import Collector
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.schemas.levels import LevelResults, MemberFigures
-from ledgerd.levels.counting_loop import PERIOD_MS, Conditions
-from ledgerd.levels.results import allowance_left
+from ledgerd.governance.levels.counting_loop import PERIOD_MS, Conditions
+from ledgerd.governance.levels.results import allowance_left
+from ledgerd.governance.service_level import PPM
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.levels.counting_job import CountingJob
 from ledgerd.node.api.levels.current_month import CurrentMonth, current_month
-from ledgerd.remote.service_level import PPM
 
 WINDOWS_MS: Final = {"5m": 5 * MINUTE_MS, "30m": 30 * MINUTE_MS, "1h": HOUR_MS, "6h": 6 * HOUR_MS, "3d": 3 * DAY_MS}
 _MONTH: Final = "in the current month (UTC)"

@@ -17,8 +17,8 @@ from ledger.codec import encode
 from ledger.errors import StoreDamaged
 from ledger.storage.store import KeySpace, Store
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.levels.counting_loop import PERIOD_MS, Conditions
-from ledgerd.levels.tally import Cell, MonthTally, Tally, add_columns
+from ledgerd.governance.levels.counting_loop import PERIOD_MS, Conditions
+from ledgerd.governance.levels.tally import Cell, MonthTally, Tally, add_columns
 
 PREFIX: Final = KeySpace.META.value + b"tally/1/"
 RECENT_MS: Final = 3 * DAY_MS + HOUR_MS

@@ -39,8 +39,9 @@ from ledgerd.base.schemas.pairs import (
     PartnerPairs,
 )
 from ledgerd.base.schemas.types import MemberName, choices
-from ledgerd.levels.level_history import StoredVotes, read_final_header
-from ledgerd.levels.tally import date_of, month_of
+from ledgerd.governance.levels.level_history import StoredVotes, read_final_header
+from ledgerd.governance.levels.tally import date_of, month_of
+from ledgerd.governance.service_level import tested_paths
 from ledgerd.node.api.chain.endpoints import record_position
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.day_parameters import DAY, read_day, read_days
@@ -56,7 +57,6 @@ from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE
 from ledgerd.pairs.advice import Relation, advise_on_calls, advise_on_setup
 from ledgerd.pairs.call_records import find_marked_calls, read_member_records
 from ledgerd.pairs.counts import CallCounts, describe_call, outcome_of, side_of, sum_counts
-from ledgerd.remote.service_level import tested_paths
 
 DEFAULT_DAYS: Final = 7
 CALLS_DEFAULT: Final = 100

@@ -24,25 +24,25 @@ from msgspec.structs import replace
 from ledger.errors import LedgerError
 from ledger.pair_links import DirectionKeys, direction_keys, pair_key_of
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.agent.building.record_builder import rules_of_state
 from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.tasks import wait_for_event
-from ledgerd.intake.agent.building.record_builder import rules_of_state
-from ledgerd.intake.cdr.pair_linker import PairTrunk
-from ledgerd.intake.cdr.partner_references import LINKS_SINCE_VERSION
-from ledgerd.intake.vault.pair_settings import (
+from ledgerd.call_verification.service.call_messenger import NAME_BYTES
+from ledgerd.call_verification.service.call_service import CallService
+from ledgerd.node.api.agent_link import AgentLink
+from ledgerd.node.api.backend import Backend
+from ledgerd.pairs.notices import Slot, make_notices, read_notice, read_periods
+from ledgerd.records.partners.pair_linker import PairTrunk
+from ledgerd.records.partners.partner_references import LINKS_SINCE_VERSION
+from ledgerd.records.vault.pair_settings import (
     OPEN_END_MS,
     PairSettings,
     Period,
     read_pair_settings,
     write_pair_settings,
 )
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.node.api.agent_link import AgentLink
-from ledgerd.node.api.backend import Backend
-from ledgerd.node.calls.service.call_messenger import NAME_BYTES
-from ledgerd.node.calls.service.call_service import CallService
-from ledgerd.pairs.notices import Slot, make_notices, read_notice, read_periods
+from ledgerd.records.vault.vault import Vault
 from p2p.limits import NOTICE_LIFE_MS_MAX
 
 JOB: Final = "exchanging pair keys"

@@ -27,8 +27,7 @@ from ledger.rules.written_rule_compiler import compile_flagging_rules
 from ledger.state.transition import block_time_ms
 from ledger.state_entries import WrittenRule
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
-from ledgerd.intake.vault.pair_settings import Period
-from ledgerd.intake.vault.reference_secrets import read_reference_secrets
+from ledgerd.governance.service_level import levels_in
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.pairs.key_exchange import KeyExchange
 from ledgerd.node.api.records.call_times import RecordsOfTransaction, count_by_minute, find_transactions
@@ -36,7 +35,8 @@ from ledgerd.node.api.records.query_runner import QueryRunner
 from ledgerd.pairs.call_records import MemberRecord, PairKeys, read_member_records
 from ledgerd.pairs.comparison import MARGIN_MS, ComparedCall, MemberCalls, compare_calls
 from ledgerd.pairs.counts import CallCounts, sum_counts
-from ledgerd.remote.service_level import levels_in
+from ledgerd.records.vault.pair_settings import Period
+from ledgerd.records.vault.reference_secrets import read_reference_secrets
 
 SLICE_RECORDS: Final = 60_000
 """An hour with more records of the two members is divided, which bounds the memory."""

@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 
 from ledger.state.state import State
 from ledgerd.base.schemas.pairs import TrunkSuggestion
-from ledgerd.intake.cdr.trunks.matching import TrunkMatcher
-from ledgerd.intake.cdr.trunks.trunk_lists import CallAddresses
-from ledgerd.node.calls.numbering import Numbering
+from ledgerd.call_verification.numbering import Numbering
+from ledgerd.cdr.trunks.matching import TrunkMatcher
+from ledgerd.cdr.trunks.trunk_lists import CallAddresses
 
 RANGE_PERCENT_MIN: Final = 90
 """A gateway that also gets calls to other numbers belongs to a transit carrier."""

@@ -24,18 +24,18 @@ from ledgerd.base.http.routes import Content, Route, file_response
 from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.base.schemas.pairs import PairAdvice, TrunkSuggestion
 from ledgerd.base.schemas.types import Count, MemberName
-from ledgerd.intake.cdr.pair_linker import PairTrunk, match_pair_trunks
-from ledgerd.intake.cdr.trunks.assigned import Trunk, trunks_of_cdr
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.declarations import TrunkRule, rules_of_declaration
-from ledgerd.intake.cdr.trunks.specificity import check_no_tie
-from ledgerd.intake.cdr.trunks.trunk_lists import TRUNKS_MAX, CallAddresses, SeenTrunk, list_seen_trunks
-from ledgerd.intake.vault.pair_settings import PairSettings, seal_pair_settings
-from ledgerd.intake.vault.recent_calls import RecentCall, read_recent_calls
+from ledgerd.cdr.trunks.assigned import Trunk, trunks_of_cdr
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.declarations import TrunkRule, rules_of_declaration
+from ledgerd.cdr.trunks.specificity import check_no_tie
+from ledgerd.cdr.trunks.trunk_lists import TRUNKS_MAX, CallAddresses, SeenTrunk, list_seen_trunks
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.pairs.key_exchange import KEY_EXCHANGE, KeyExchange
 from ledgerd.node.api.pairs.suggestions import suggest_trunks
 from ledgerd.pairs.advice import Relation, advise_on_setup
+from ledgerd.records.partners.pair_linker import PairTrunk, match_pair_trunks
+from ledgerd.records.vault.pair_settings import PairSettings, seal_pair_settings
+from ledgerd.records.vault.recent_calls import RecentCall, read_recent_calls
 
 BODY_BYTES_MAX: Final = 1 << 20
 SEALED_STEP_BYTES: Final = 16_384

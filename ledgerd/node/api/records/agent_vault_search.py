@@ -16,13 +16,13 @@ import msgspec
 
 from ledger.errors import FieldError
 from ledger.readable_json import parse_json
-from ledgerd.intake.cdr.call_routes import decode_routes
-from ledgerd.intake.vault.key_files import month_of
-from ledgerd.intake.vault.stored_spellings import calls_of_party
-from ledgerd.intake.vault.vault import NumberedRecord, Vault
 from ledgerd.node.api.ingest.record_parsing import private_part_view
 from ledgerd.node.api.records.filters import TIME_MS_MAX
 from ledgerd.node.api.records.private_search import CALLS_MAX, parse_search, refuse_pattern
+from ledgerd.records.partners.call_routes import decode_routes
+from ledgerd.records.vault.key_files import month_of
+from ledgerd.records.vault.stored_spellings import calls_of_party
+from ledgerd.records.vault.vault import NumberedRecord, Vault
 
 RESPONSE_CALLS_MAX: Final = 50
 """Maximum number of calls in a response."""

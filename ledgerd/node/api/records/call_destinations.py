@@ -10,11 +10,12 @@ from typing import Final
 
 from aiohttp import web
 
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.request_bodies import read_body
-from ledgerd.intake.agent.chain_agent import ChainAgent
-from ledgerd.intake.cdr.partner_references import PartnerReferences
-from ledgerd.intake.vault.call_destinations import (
+from ledgerd.node.api.context import CDR_INTAKE, CONTEXT
+from ledgerd.records.partners.partner_references import PartnerReferences
+from ledgerd.records.vault.call_destinations import (
     CallDestinations,
     CallParties,
     find_all_parties,
@@ -22,7 +23,6 @@ from ledgerd.intake.vault.call_destinations import (
     find_parties,
     parse_query,
 )
-from ledgerd.node.api.context import CDR_INTAKE, CONTEXT
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 

@@ -21,8 +21,8 @@ from ledger.models.tables import CODECS
 from ledger.streaming_session import StreamMethod
 from ledgerd.base.runtime.clock import parse_time_ms
 from ledgerd.base.runtime.spelling import TEXT_MAX, suggest_name
-from ledgerd.intake.cdr.account_tags import account_tag
 from ledgerd.node.api.records.columns import ENERGY_MJ, IS_ORIGINAL, MOS_MILLI, TALK_MS
+from ledgerd.records.partners.account_tags import account_tag
 
 MJ_PER_WH: Final = 3_600_000
 TIME_MS_MAX: Final = 4_102_444_800_000

@@ -20,16 +20,16 @@ from consensus.rows import read_final_id
 from ledger.block import Block
 from ledger.errors import FieldError, StoreDamaged
 from ledger.storage.store import Store
+from ledgerd.backup.restored_height import read_restored_height
 from ledgerd.base.http.errors import NotFound
 from ledgerd.base.http.json_responses import compressed_json_response
 from ledgerd.base.schemas.records import FollowedRecord, FollowedRecords
-from ledgerd.intake.cdr.account_tags import account_tag
 from ledgerd.node.api.chain.waiting import wait_for_chain
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.node.api.query_parameters import number_in
 from ledgerd.node.api.records.duckdb_import import transaction_rows
-from ledgerd.node.backup.restored_height import read_restored_height
 from ledgerd.node.core.final_blocks import read_final_blocks
+from ledgerd.records.partners.account_tags import account_tag
 
 CHAIN_DIGITS: Final = 16
 AFTER_PATTERN: Final = rf"^(now|[0-9]{{1,12}}|[0-9a-f]{{{CHAIN_DIGITS}}}-[0-9]{{1,12}}(-[0-9]{{1,7}}-[0-9]{{1,4}})?)$"

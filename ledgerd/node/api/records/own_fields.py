@@ -18,16 +18,16 @@ from ledger.errors import FieldError
 from ledgerd.base.http.errors import NotConfigured
 from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.schemas.records import OWN_FIELDS_RECORDS_MAX, OwnFields, OwnFieldsList, OwnFieldsRequest
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
-from ledgerd.intake.cdr.sensitive_calls import is_reduced
-from ledgerd.intake.cdr.trunks.assigned import Trunk, trunks_of_cdr
-from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD
-from ledgerd.intake.cdr.trunks.trunk_fields import without_numbers
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.trunks.assigned import Trunk, trunks_of_cdr
+from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD
+from ledgerd.cdr.trunks.trunk_fields import without_numbers
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.vault_reader import VaultReader
+from ledgerd.records.sensitive_calls import is_reduced
+from ledgerd.records.vault.vault import Vault
 
 BODY_BYTES_MAX: Final = 100 * OWN_FIELDS_RECORDS_MAX
 TX_ID_BYTES: Final = 32

@@ -25,12 +25,7 @@ from ledger.transaction import Transaction
 from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.runtime.spelling import check_names
 from ledgerd.base.schemas.records import FindRequest, OwnRecords
-from ledgerd.intake.cdr.account_tags import account_tag
-from ledgerd.intake.cdr.numbers import normalize_party
-from ledgerd.intake.vault.key_files import month_of
-from ledgerd.intake.vault.stored_spellings import calls_of_party
-from ledgerd.intake.vault.vault import NumberedRecord, Vault
-from ledgerd.intake.vault.void_transactions import read_setup_time
+from ledgerd.cdr.numbers import normalize_party
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.chain.endpoints import record_document
@@ -41,6 +36,11 @@ from ledgerd.node.api.records.own_fields import require_vault
 from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE, filters_of
 from ledgerd.node.api.records.search_pages import ORDERS, first_keys, read_rows
 from ledgerd.node.api.records.table.record_table import RecordTable
+from ledgerd.records.partners.account_tags import account_tag
+from ledgerd.records.vault.key_files import month_of
+from ledgerd.records.vault.stored_spellings import calls_of_party
+from ledgerd.records.vault.vault import NumberedRecord, Vault
+from ledgerd.records.vault.void_transactions import read_setup_time
 
 BODY_BYTES_MAX: Final = 16 * 1024
 SEARCH_BODY: Final = web.RequestKey("search body", bytes)

@@ -10,7 +10,6 @@ from ledger.streaming_session import StreamMethod
 from ledgerd.base.http.routes import Content, Parameter, Route, between, file_response, text
 from ledgerd.base.schemas.records import CountedTwice, FindRequest, FollowedRecords, OwnFieldsRequest, RecordPage
 from ledgerd.base.schemas.types import MemberName, Moment, choices, matching
-from ledgerd.intake.vault.call_destinations import AllPartiesQuery, DestinationQuery, PartiesQuery
 from ledgerd.node.api.parameters import TX_ID
 from ledgerd.node.api.records import (
     call_destinations,
@@ -23,6 +22,7 @@ from ledgerd.node.api.records import (
     record_endpoints,
 )
 from ledgerd.node.api.records.search_pages import ORDERS, RECORDS_DEFAULT, RECORDS_MAX
+from ledgerd.records.vault.call_destinations import AllPartiesQuery, DestinationQuery, PartiesQuery
 
 _Decimal = text(matching(r"^[0-9]{1,9}(\.[0-9]{1,9})?$"))
 _Height = between(0, 10**record_endpoints.HEIGHT_DIGITS_MAX - 1)

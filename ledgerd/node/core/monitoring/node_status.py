@@ -10,10 +10,10 @@ from typing import Annotated, Final
 
 from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.runtime.failed_jobs import FailedJob
+from ledgerd.base.runtime.scrubber import ScrubStatus
 from ledgerd.base.schemas.types import JsonObject, choices
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
 from ledgerd.node.core.monitoring.slow_votes import SlowVotes
-from ledgerd.node.core.scrubber import ScrubStatus
 from p2p.links import LinkReport
 from p2p.peer_scores import Ban
 

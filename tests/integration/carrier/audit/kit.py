@@ -15,8 +15,8 @@ from unittest.mock import Mock, patch
 import duckdb
 import msgspec
 
-from ledgerd.intake.vault.reference_secrets import read_reference_secrets, write_reference_secrets
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.reference_secrets import read_reference_secrets, write_reference_secrets
+from ledgerd.records.vault.vault import Vault
 from tests.integration.carrier.billing.statements.kit import get
 from tests.integration.carrier.billing.statements.test_signed_statements import restart
 from tests.integration.legs.kit import (

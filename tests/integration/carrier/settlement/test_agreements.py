@@ -14,13 +14,13 @@ from harness.local_processes import stop_all
 
 from ledger.partner_references import read_references, secret_on_day
 from ledgerd.base.runtime.keyfile import read_secret
-from ledgerd.intake.vault.reference_secrets import read_reference_secrets
 from ledgerd.rating.periods import format_day
+from ledgerd.records.vault.reference_secrets import read_reference_secrets
 from ledgerd.setup.cluster import Cluster
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.cluster_kit import WarmAgent, get, post, running_cluster
-from tests.service_kit import kamailio_cdr
-from tests.waiting import wait_until
+from tests.kits.service_kit import kamailio_cdr
+from tests.kits.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

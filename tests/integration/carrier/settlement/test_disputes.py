@@ -28,8 +28,8 @@ from ledgerd.carrier.settlement.messages.encrypted_messages import decrypt_messa
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import post_calls, settling, two_carriers
 from tests.integration.cluster_kit import get
+from tests.kits.waiting import wait_until
 from tests.ledgerd.rating.days import DAY_MS, YESTERDAY, Call, Day, as_yesterday, make_day, write_deck
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

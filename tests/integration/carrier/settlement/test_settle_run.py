@@ -17,8 +17,8 @@ from ledgerd.rating.periods import format_day
 from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import Settling, post_calls, settling, two_carriers
 from tests.integration.cluster_kit import WarmAgent, get, wall_ms
+from tests.kits.waiting import wait_until
 from tests.ledgerd.rating.days import DAY_MS, Call, Day, as_yesterday, date_of, make_day, write_deck
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

@@ -10,7 +10,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from ledgerd.file_checks.web import open_checks, server
-from tests.waiting import until
+from tests.kits.waiting import until
 
 pytestmark = pytest.mark.asyncio
 OWN = {"X-Requested-With": "ledger-settle"}

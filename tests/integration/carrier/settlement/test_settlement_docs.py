@@ -21,9 +21,9 @@ from tests.integration.carrier.settlement.carrier_commands import Carrier
 from tests.integration.carrier.settlement.settle_run_kit import Settling, post_calls
 from tests.integration.cluster_kit import WarmNode, wall_ms
 from tests.integration.documented_commands import SETTLEMENT_COMMAND
+from tests.kits.manual import read_page
+from tests.kits.waiting import wait_until
 from tests.ledgerd.rating.days import DAY_MS, Call, write_calls, write_deck
-from tests.manual import read_page
-from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.xdist_group("carriers"),

@@ -27,10 +27,10 @@ from tests.integration.carrier.settlement.settle_run_kit import Settling, post_c
 from tests.integration.cluster.kit import is_in_step
 from tests.integration.cluster_kit import MEMBERS, wall_ms
 from tests.integration.release_kit import warm_programs, warm_release
+from tests.kits.schema_kit import check_schemas
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import wait_until
 from tests.ledgerd.rating.days import DAY_MS, Call
-from tests.schema_kit import check_schemas
-from tests.unpacking import install_release
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.timeout(600)]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 

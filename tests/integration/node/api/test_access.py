@@ -18,14 +18,14 @@ from ledgerd.base.runtime.keyfile import ROLES, new_token, with_included_roles
 from ledgerd.carrier.service.account_api.api.extension import SETTLEMENT_API
 from ledgerd.carrier.service.account_api.page_requests import WebPageRequest, WebPageResponse
 from ledgerd.cli.common.extensions import load_settlement_api
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.vault.vault import Vault
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.calls.call_endpoints import CallEndpoints
 from ledgerd.node.api.context import ApiParts
 from ledgerd.node.api.openapi import openapi_document
 from ledgerd.node.api.public_api import make_public_app
 from ledgerd.node.api.token_for_reading import require_token_for_reading
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.records.vault.vault import Vault
 from tests.integration.api_node import SECRET, ApiNode
 from tests.integration.route_roles import CHAIN_TABLE as TABLE
 from tests.integration.route_roles import INCLUDED, expected_status, fill, roles_in

@@ -32,18 +32,18 @@ from ledger.merkle import leaf_hash, root
 from ledger.readable_json import from_readable
 from ledger.storage.leveldb import RESERVE_BYTES
 from ledger.transaction import tx_id_of
+from ledgerd.agent.delivery.outbox import LIFETIME_MS
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.receipts.receipt import verify_receipt
-from ledgerd.intake.agent.delivery.outbox import LIFETIME_MS
-from ledgerd.intake.vault.encoding.record_blocks import rows_after, write_rows
-from ledgerd.intake.vault.key_files import month_of
-from ledgerd.intake.vault.vault import Vault, VaultEntry
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
 from ledgerd.node.api.ingest.endpoints import RECORDS_BODY_BYTES_MAX
-from ledgerd.node.api.record_intake import RecordSubmitter
+from ledgerd.node.api.record_submitter import RecordSubmitter
 from ledgerd.node.core.monitoring.node_status import SyncState
 from ledgerd.node.core.submissions import Overloaded
+from ledgerd.records.vault.encoding.record_blocks import rows_after, write_rows
+from ledgerd.records.vault.key_files import month_of
+from ledgerd.records.vault.vault import Vault, VaultEntry
 from tests.integration.api_node import KEY, MEMBER, NOW_MS, SECRET, STRANGER, ApiNode, sign
 from tests.integration.node.api.api_kit import (
     AUTH,
@@ -796,7 +796,7 @@ async def test_a_full_vault_is_507_and_keeps_nothing_half(api):
 
 
 async def test_overloaded_node_gives_503_with_retry_after(api, monkeypatch):
-    monkeypatch.setattr("ledgerd.node.api.record_intake.RECORDS_WAITING_MAX", 2)
+    monkeypatch.setattr("ledgerd.node.api.record_submitter.RECORDS_WAITING_MAX", 2)
     async with api.client.post("/v1/records", json=[document(i) for i in range(3)], headers=AUTH) as response:
         problem = await response.json(content_type=None)
         assert (response.status, response.headers["Retry-After"]) == (503, "5")

@@ -15,13 +15,13 @@ from aiohttp import web
 
 from ledgerd.base.http import request_bodies
 from ledgerd.base.runtime.keyfile import new_token
-from ledgerd.intake.config.options import Address
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.chain import streamed_responses
 from ledgerd.node.api.context import ApiParts
 from ledgerd.node.programs.ledgerd import serve_app
+from ledgerd.setup.config.options import Address
 from tests.integration.api_node import ApiNode
-from tests.waiting import until
+from tests.kits.waiting import until
 
 TOKEN, KEPT = new_token("proxy", ["submit"])
 PIECE = bytes(1 << 20)

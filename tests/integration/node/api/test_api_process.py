@@ -14,7 +14,7 @@ from harness.local_processes import LocalNode, stop_all
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.integration.cluster_kit import WarmNode, get, post, wall_ms
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 KILLS = 6
 BATCH = 5

@@ -9,18 +9,18 @@ from msgspec.structs import replace
 
 from ledger.partner_references import ReferenceSecret, read_references
 from ledger.util.time_units import DAY_MS
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
-from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
 from ledgerd.node.core.decisions import due_enactments
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.records.partners.partner_references import PartnerReferences, parse_partners
+from ledgerd.records.sensitive_calls import parse_sensitive
 from tests.integration.api_node import KEY, NOW_MS, SECRET, ApiNode, make_genesis
 from tests.integration.node import recording_kit
 from tests.integration.node.api.api_kit import OWNER, serving
 from tests.integration.node.api.governance.test_decisions_api import Member
 from tests.integration.node.recording_kit import ASYNC, KAMAILIO, RecordingNode, calls_of
-from tests.ledgerd.intake.cdr.channels.kit import rows_by_hang_up
-from tests.unpacking import install_release
-from tests.waiting import wait_until
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import wait_until
+from tests.ledgerd.cdr.channels.kit import rows_by_hang_up
 
 END_S = NOW_MS // 1000 - 10
 DAY = NOW_MS // DAY_MS

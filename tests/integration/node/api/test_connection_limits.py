@@ -13,10 +13,10 @@ from aiohttp import web
 
 from ledgerd.base.http.connection_limits import STALLED_S, PortLimits
 from ledgerd.base.http.json_responses import LINE_BYTES_MAX
-from ledgerd.intake.config.options import Address
 from ledgerd.node.programs.ledgerd import FOR_CLIENTS, FOR_PEERS, serve_app
+from ledgerd.setup.config.options import Address
 from tests.integration.node.api.kit import Connection, ends
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 Connect = Callable[[], Awaitable[Connection]]
 

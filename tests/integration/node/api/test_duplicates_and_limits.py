@@ -8,9 +8,9 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from ledger.codec import encode
 from ledger.transaction import tx_id_of
+from ledgerd.agent.dead_letters.queue import letters_file
+from ledgerd.agent.delivery.node_answers import NodeAnswer, SubmitOutcome, parse_submit_answer
 from ledgerd.base.runtime.keyfile import new_token
-from ledgerd.intake.agent.dead_letters.queue import letters_file
-from ledgerd.intake.agent.delivery.node_answers import NodeAnswer, SubmitOutcome, parse_submit_answer
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.token_for_reading import require_token_for_reading
 from tests.integration.api_node import NOW_MS, STRANGER, sign

@@ -22,8 +22,8 @@ from ledgerd.node.api.pairs.metrics import PairMetrics
 from ledgerd.node.core.monitoring.node_status import KafkaExportStatus
 from p2p.messages import TYPE_BYTES, Peers
 from tests.integration.api_node import KEY, NOW_MS, STRANGER, ApiNode
-from tests.manual import read_metrics_page
-from tests.metric_kit import PROMTOOL, Family, check_with_promtool, families_of, faults_of
+from tests.kits.manual import read_metrics_page
+from tests.kits.metric_kit import PROMTOOL, Family, check_with_promtool, families_of, faults_of
 
 ROOT = Path(__file__).parents[4]
 OF_NODES, _ = read_metrics_page().split("\n## ledger-agent\n")

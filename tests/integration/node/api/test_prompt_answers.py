@@ -7,11 +7,11 @@ from unittest.mock import patch
 import pytest
 
 from ledger.errors import StoreFull
-from ledgerd.intake.agent.delivery.delivery import Delivery
+from ledgerd.agent.delivery.delivery import Delivery
 from ledgerd.node.api.chain.streamed_responses import OPEN_STREAMS
 from ledgerd.node.core import events
 from tests.integration.node.api.api_kit import AUTH, document, serving
-from tests.waiting import WAIT_S, until
+from tests.kits.waiting import WAIT_S, until
 
 WAITING = {"Prefer": "wait=30"}
 

@@ -12,11 +12,11 @@ from aiohttp import ClientSession
 
 from ledgerd.base.http import client_limits
 from ledgerd.base.http.client_limits import ClientLimits
-from ledgerd.intake.config.options import Address
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
 from ledgerd.node.api.public_api import make_public_app
 from ledgerd.node.programs.ledgerd import FOR_CUSTOMERS, serve_app
+from ledgerd.setup.config.options import Address
 from tests.integration.api_node import ApiNode
 from tests.integration.node.api.kit import ends
 

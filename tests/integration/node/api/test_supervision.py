@@ -14,7 +14,7 @@ from ledgerd.base.http.request_bodies import BODY_MEMORY
 from ledgerd.node.api.chain.event_replay import ResumedEvents
 from ledgerd.node.service.snapshot_start import make_progress_api
 from tests.integration.node.api.api_kit import AUTH, document, serving
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 POD = {"Host": "10.244.1.7:8080"}
 

@@ -12,15 +12,14 @@ from harness.local_processes import LocalSettlement, stop_all
 from harness.warm_start import run_program
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.agent.spool.spool import Spool
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import edit_tokens, new_token, write_private
 from ledgerd.carrier.installation.directory import Carrier
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.cdr.platforms.base import DocumentKind
+from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.rating.periods import format_day
 from ledgerd.remote import Client
 from ledgerd.setup.cluster import make_cluster
-from tests.carrier_kit import FAST
 from tests.integration.carrier.settling_kit import (
     ADDRESSES,
     PROGRAMS,
@@ -34,8 +33,9 @@ from tests.integration.carrier.settling_kit import (
 )
 from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode
 from tests.integration.documented_commands import blocks_of, logical_lines
-from tests.service_kit import kamailio_cdr
-from tests.waiting import WAIT_S, wait_until
+from tests.kits.carrier_kit import FAST
+from tests.kits.service_kit import kamailio_cdr
+from tests.kits.waiting import WAIT_S, wait_until
 
 pytestmark = pytest.mark.slow
 DAY = TODAY - 2

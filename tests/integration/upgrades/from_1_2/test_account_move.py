@@ -19,17 +19,17 @@ import pytest
 from harness.earlier_releases import RELEASES, python_of, unpack_commit
 from typer.testing import CliRunner
 
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
 from ledgerd.carrier.service.former_chains import FormerChains
 from ledgerd.cli.verify import verify
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, corrected_document_event
 from tests.integration.carrier.billing.statements import kit
 from tests.integration.carrier.billing.statements.forgeries import rows_of, unzip
 from tests.integration.carrier.billing.statements.test_signed_statements import restart
 from tests.integration.service.billing_model import Call
 from tests.integration.service.test_own_records import BETA, DAYS, GAMMA, OwnAccount, at, billed, deck
 from tests.integration.service.whole_way_kit import RefusedError, Service, speed_up, until, until_equal
-from tests.unpacking import install_release
-from tests.waiting import WAIT_S
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import WAIT_S
 
 ERASED = "442079460999"
 CHECKS = "/v1/chains/gamma-own/invoice-checks"

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 from harness.earlier_releases import python_of
 
-from ledgerd.intake.agent.spool.spool import has_spool
+from ledgerd.agent.spool.spool import has_spool
 from tests.integration.legs.kit import (
     ADDRESSES,
     CENTS_A_MINUTE,
@@ -18,9 +18,9 @@ from tests.integration.legs.kit import (
 )
 from tests.integration.legs.test_dead_letters import FAR_S, as_outcomes, call_ending_in, letters_of
 from tests.integration.service.whole_way_kit import until, until_equal
-from tests.unpacking import install_release
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import WAIT_S
 from tests.virtual.machine import virtual_machine
-from tests.waiting import WAIT_S
 
 STALLING_RELEASE = """
 import pathlib, sys

@@ -8,12 +8,12 @@ from contextlib import closing, contextmanager
 from harness.earlier_releases import RELEASES, python_of
 
 from ledgerd.carrier.mediation.routed_calls.table_list import TABLES
-from ledgerd.upgrades.from_1_4.router_tables import DROPPED_TABLES
+from ledgerd.carrier.upgrades.from_1_4.router_tables import DROPPED_TABLES
 from tests.integration.legs.kit import ADDRESSES, CENTS_A_MINUTE, REAL_DAY, PresentCarrier, amounts_of, deck, make_calls
 from tests.integration.service.whole_way_kit import until
-from tests.unpacking import install_release
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import WAIT_S
 from tests.virtual.machine import virtual_machine
-from tests.waiting import WAIT_S
 
 
 @contextmanager

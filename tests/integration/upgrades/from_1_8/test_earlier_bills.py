@@ -12,7 +12,7 @@ from harness.earlier_releases import RELEASES, python_of
 from tests.integration.carrier.billing.statements import account_histories
 from tests.integration.carrier.billing.statements.account_histories import DAYS, Accountant, read_documents
 from tests.integration.carrier.billing.statements.test_bills import check_bill
-from tests.unpacking import install_release, unpack_commit
+from tests.kits.unpacking import install_release, unpack_commit
 from tests.virtual.machine import virtual_machine
 
 IN_RELEASE_1_8 = """

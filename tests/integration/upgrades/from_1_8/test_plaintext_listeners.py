@@ -6,8 +6,8 @@ import tomllib
 from cryptography import x509
 from typer.testing import CliRunner
 
+from ledgerd.carrier.upgrades.from_1_8.plaintext_listeners import find_refusals
 from ledgerd.cli import ledgerctl
-from ledgerd.upgrades.from_1_8.plaintext_listeners import find_refusals
 
 EXPOSED = "192.0.2.1:8080"
 

@@ -12,9 +12,9 @@ from tests.integration.carrier.backoffice.imports.sources_kit import list_source
 from tests.integration.carrier.backoffice.imports.test_calls_in_doubt import IN_UTC, put, watch_exports
 from tests.integration.legs.kit import ADDRESSES, DAY, REAL_DAY, Carrier
 from tests.integration.node.recording_kit import RecordingNode
-from tests.unpacking import install_release, unpack_commit
+from tests.kits.unpacking import install_release, unpack_commit
+from tests.kits.waiting import wait_until
 from tests.virtual.machine import virtual_machine
-from tests.waiting import wait_until
 
 TALKS_S = (70, 0, 70, 95, 0)
 ROWS = 5 * len(TALKS_S)

@@ -18,7 +18,7 @@ import pytest
 from ledger.errors import ConfigError, StoreDamaged, StoreError
 from ledgerd.audit.archive import storage
 from ledgerd.audit.archive.storage import ArchiveStorage, open_storage
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 @pytest.fixture(params=["folder", "memory"])

@@ -11,8 +11,8 @@ from ledger.codec import encode
 from ledgerd.audit.chain.prechecks import PrecheckResult
 from ledgerd.audit.chain.read_ahead import PrecheckBatch
 from ledgerd.audit.chain.worker_pool import WorkerProcesses
+from tests.kits.waiting import wait_until
 from tests.ledgerd.audit.tamper import Parts
-from tests.waiting import wait_until
 
 NOTHING_FOUND = len(encode(PrecheckResult([], []))) + 4
 """Bytes of the answer to an empty batch, after its length."""

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from ledger.errors import ConfigError
 from ledgerd.base.http.certificates import has_expired, read_certificate
 from ledgerd.client.connection_errors import describe_certificate
-from tests.tls_kit import Pair, write_certificate
+from tests.kits.tls_kit import Pair, write_certificate
 
 
 @pytest.fixture

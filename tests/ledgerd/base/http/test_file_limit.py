@@ -7,7 +7,7 @@ import sys
 from contextlib import suppress
 from subprocess import PIPE
 
-from tests.project_files import ROOT
+from tests.kits.project_files import ROOT
 
 FILES = 160
 SERVER = f"""

@@ -12,8 +12,8 @@ import pytest
 from ledgerd.base.http import connection_limits, http_server, request_bodies
 from ledgerd.base.http.http_server import HEAD_BYTES_MAX, HEADERS_MAX, HttpServer
 from ledgerd.base.http.messages import Reply
+from tests.kits.waiting import WAIT_S
 from tests.ledgerd.base.http.echo import BODY_BYTES_MAX, Echo, post
-from tests.waiting import WAIT_S
 
 CHUNKED = b"POST /c HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
 

@@ -2,7 +2,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 from ledgerd.base.runtime import batch_turns
 from ledgerd.base.runtime.batch_turns import LARGE_BATCH, batch_turn
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 
 def work(items):

@@ -12,11 +12,11 @@ from structlog.testing import capture_logs
 
 from ledger.storage.data_directory import copy_for_audit
 from ledger.storage.leveldb import LevelStore
+from ledgerd.agent.spool.spool import Spool
 from ledgerd.base.runtime.disk_usage import warn_world_readable
 from ledgerd.base.runtime.keyfile import make_private_directory
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.config.options import NodeConfig, secret_paths
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
+from ledgerd.setup.config.options import NodeConfig, secret_paths
 from ledgerd.setup.development import make_development_chain
 
 

@@ -8,8 +8,8 @@ from ledger.errors import ConfigError, LedgerError, StoreError
 from ledgerd.base.runtime import failed_jobs as module
 from ledgerd.base.runtime.failed_jobs import FailedJob, FailedJobs
 from ledgerd.base.runtime.keyfile import ReloadableFile
-from ledgerd.intake.config import reloading
-from tests.waiting import until
+from ledgerd.setup.config import reloading
+from tests.kits.waiting import until
 
 
 def attempt(jobs, job, error=None):

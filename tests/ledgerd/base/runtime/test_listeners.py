@@ -8,8 +8,8 @@ import socket
 import pytest
 from aiohttp import web
 
-from ledgerd.intake.config.options import Address
 from ledgerd.node.programs.ledgerd import serve_app
+from ledgerd.setup.config.options import Address
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from ledgerd.base.runtime.disk_usage import SAMPLE_MS, SAMPLES_MAX, DiskMonitor,
 from ledgerd.base.runtime.histogram import Histogram
 from ledgerd.base.runtime.node_counters import VOTERS_MAX, NodeCounters
 from ledgerd.base.runtime.program_version import program_version
-from tests.waiting import until
+from tests.kits.waiting import until
 
 BOUNDS = (0.1, 1.0, 10.0)
 

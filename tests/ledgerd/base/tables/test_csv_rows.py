@@ -18,9 +18,9 @@ from ledgerd.base.tables.csv_rows import (
     read_row_at,
     split_row,
 )
-from ledgerd.intake.cdr.platforms.row_documents import read_row
-from ledgerd.intake.cdr.platforms.table_format import ASTERISK
-from tests.ledgerd.intake.cdr.documents import split_rows
+from ledgerd.cdr.platforms.row_documents import read_row
+from ledgerd.cdr.platforms.table_format import ASTERISK
+from tests.ledgerd.cdr.documents import split_rows
 
 CELLS = st.text(st.sampled_from('ab7,"\n +'), max_size=12)
 ROW = '"","1001","1002","internal","""Desk, first floor"" <1001>","PJSIP/1001-0000001c",71,"ANSWERED"'

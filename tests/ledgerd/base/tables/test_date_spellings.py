@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.errors import FieldError
-from ledgerd.intake.cdr.platforms.local_times import parse_time_in_format, possible_times
+from ledgerd.cdr.platforms.local_times import parse_time_in_format, possible_times
 from tests.ledgerd.base.tables.cells import SPELLED_TIME, TIME_SPELLINGS
 
 AT = SPELLED_TIME

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from ledger.errors import FieldError
 from ledgerd.base.tables.dates import date_order_of_format, parse_date
-from ledgerd.intake.cdr.platforms.local_times import parse_time_in_format
+from ledgerd.cdr.platforms.local_times import parse_time_in_format
 
 AT = datetime.fromisoformat("2026-11-24 11:00:05")
 IN_NOVEMBER = AT.replace(day=5)

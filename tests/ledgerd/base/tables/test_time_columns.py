@@ -13,7 +13,7 @@ from ledgerd.base.tables.time_columns import (
     find_date_orders,
     time_column_sql,
 )
-from ledgerd.intake.cdr.platforms.local_times import parse_time_in_format
+from ledgerd.cdr.platforms.local_times import parse_time_in_format
 from tests.ledgerd.base.tables.cells import SPELLED_TIME, TIME_SPELLINGS
 
 

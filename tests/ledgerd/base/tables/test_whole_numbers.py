@@ -4,9 +4,9 @@ import random
 
 import pytest
 
+from ledgerd.cdr.trunks.detection import DialPlan, detect_plans
 from ledgerd.file_checks.calls.numbering import NumberEvidence
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.intake.cdr.trunks.detection import DialPlan, detect_plans
 
 VALID = {"33612": 11, "1212555": 11, "44207": 12, "9198": 12, "90532": 12, "2010": 12, "92300": 12}
 MISDIALLED = {"23480": 12, "937": 12, "55119": 12, "2126": 13, "4477": 10}

@@ -13,7 +13,7 @@ import pytest
 
 from ledger.errors import StoreDamaged, StoreError
 from ledgerd.carrier.installation.books_log import BooksLog, make_entry
-from ledgerd.upgrades.from_1_3.json_books import convert_books, read_any_books
+from ledgerd.carrier.upgrades.from_1_3.json_books import convert_books, read_any_books
 from tests.ledgerd.carrier.billing.books.kit import Books
 from tests.ledgerd.carrier.billing.books.test_entries import RELEASED
 

@@ -6,7 +6,7 @@ from ledger.errors import ConfigError, StoreError
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.carrier.installation import creation
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings, ChainKeys
-from tests.carrier_kit import make_carrier, make_chain, two_carriers
+from tests.kits.carrier_kit import make_carrier, make_chain, two_carriers
 
 
 def test_a_new_directory_is_private_and_is_found_by_the_environment(tmp_path, monkeypatch):

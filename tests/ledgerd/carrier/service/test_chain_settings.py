@@ -5,9 +5,9 @@ import pytest
 from ledger.errors import ConfigError
 from ledgerd.carrier.mediation.trunks.trunks_file import format_trunk, parse_trunk, read_trunks, write_trunks
 from ledgerd.carrier.service.chain_settings import node_config, read_platform, settlement_settings
-from ledgerd.intake.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.assigned import Trunk
 from ledgerd.remote import Client
-from tests.carrier_kit import make_carrier, make_chain
+from tests.kits.carrier_kit import make_carrier, make_chain
 
 
 def chain_with(folder, **settings):

@@ -8,11 +8,11 @@ from ledger.partner_references import ReferenceSecret
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.carrier.mediation.routed_calls.table import ALWAYS, ChainReferences, Destination, RoutingTable
 from ledgerd.carrier.service.destinations import ChainFacts, cover_of_agreements, destinations_of
-from ledgerd.intake.cdr.call_routes import FROM_PARTNER
-from ledgerd.intake.cdr.partner_references import CallPartners
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from tests.ledgerd.intake.cdr.trunks.kit import route_with
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.records.partners.call_routes import FROM_PARTNER
+from ledgerd.records.partners.partner_references import CallPartners
+from tests.ledgerd.cdr.trunks.kit import route_with
 
 AGREED = {"beta": ALWAYS}
 PRIVATE = ChainFacts("beta", False, {"beta"}, 1, AGREED, is_ready=True)

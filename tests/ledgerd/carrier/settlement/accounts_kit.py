@@ -9,7 +9,7 @@ from ledgerd.carrier.billing.corrections.corrections import RecordChange, send_c
 from ledgerd.carrier.billing.statements.statements import Approval, send_statement
 from ledgerd.carrier.settlement.statements.approval import agree_to_statement
 from ledgerd.cli import ledgerctl
-from tests.carrier_kit import make_carrier
+from tests.kits.carrier_kit import make_carrier
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, at, deck
 
 

@@ -45,13 +45,13 @@ from ledgerd.carrier.billing.statements import final_records
 from ledgerd.carrier.service.settlement_settings import SettleSettings, open_follower
 from ledgerd.carrier.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.carrier.settlement.statements.shared_accounts import open_accounts
-from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
-from ledgerd.intake.vault.call_destinations import find_destinations, parse_query
-from ledgerd.intake.vault.vault import RoutedRecords
+from ledgerd.carrier.upgrades.settlement_database import convert_database
+from ledgerd.governance.governance import TransactionProgress, TransactionSubmitter
 from ledgerd.rating.periods import parse_period_days
+from ledgerd.records.partners.partner_references import PartnerReferences, parse_partners
+from ledgerd.records.vault.call_destinations import find_destinations, parse_query
+from ledgerd.records.vault.vault import RoutedRecords
 from ledgerd.remote import ApiFault
-from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
-from ledgerd.upgrades.settlement_database import convert_database
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, GENESIS_MS, make_record
 
 NAMES = ("alpha", "beta")

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.agent.sources.watched_files import FolderSettings, WatchedFolder
+from ledgerd.agent.sources.watches import DocumentSample
 from ledgerd.base.runtime.clock import format_time
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.ledgerctl import app
-from ledgerd.intake.agent.inputs.watched_files import FolderSettings, WatchedFolder
-from ledgerd.intake.agent.inputs.watches import DocumentSample
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from tests.ledgerd.intake.cdr.captures.capture_kit import call_with_audio, capture_of, read_capture
+from tests.ledgerd.cdr.captures.capture_kit import call_with_audio, capture_of, read_capture
 
 START_MS = int(time.time() - 3600) * 1000
 CAPTURE = capture_of(*call_with_audio(START_MS))

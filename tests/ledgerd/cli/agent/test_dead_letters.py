@@ -8,10 +8,10 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError, EncodingError
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
+from ledgerd.agent.spool.spool import Spool
+from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cli.ledgerctl import app
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.cdr.platforms.base import DocumentKind
 
 FIXTURES = Path(__file__).parents[3] / "ledgerd/fixtures"
 CUSTOM_ROW = (FIXTURES / "asterisk/cdr_custom.csv").read_bytes().splitlines()[0]

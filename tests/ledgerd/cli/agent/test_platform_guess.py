@@ -9,7 +9,7 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledgerd.cli.agent.check import choose_adapter
-from ledgerd.intake.config.options import load_agent_config
+from ledgerd.setup.config.options import load_agent_config
 
 OPTIONS = load_agent_config({}, {}, None)
 TIMES = "2026-11-24 10:00:00,2026-11-24 10:00:06,2026-11-24 10:01:06"

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.check import convert_and_print, trial_settings
 from ledgerd.cli.ledgerctl import app
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.config.options import load_agent_config
-from tests.ledgerd.intake.cdr.captures.capture_kit import capture_of
-from tests.ledgerd.intake.cdr.captures.impaired_calls import OPUS, Script, Way
+from ledgerd.setup.config.options import load_agent_config
+from tests.ledgerd.cdr.captures.capture_kit import capture_of
+from tests.ledgerd.cdr.captures.impaired_calls import OPUS, Script, Way
 
 START_S = int(time.time()) - 86_400
 

@@ -5,13 +5,13 @@ import json
 import pytest
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.discovery.source import database_source
+from ledgerd.cdr.files.database_cdrs import DatabasePreview, RowDocuments
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.cli.agent import call_samples
 from ledgerd.cli.agent.check import trial_settings
-from ledgerd.intake.agent.discovery.source import database_source
-from ledgerd.intake.agent.inputs.database_cdrs import DatabasePreview, RowDocuments
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.platforms.kamailio.adapter import KamailioAdapter
-from ledgerd.intake.config.options import load_agent_config
+from ledgerd.setup.config.options import load_agent_config
 
 
 @pytest.mark.parametrize(

@@ -15,17 +15,17 @@ from typer.testing import CliRunner
 from ledger.cdr import record_key_of
 from ledger.commitment import PrivateField, check_field, make_private_part, party_commitment
 from ledger.errors import ConfigError, FieldError, InvalidProof, StoreLocked
+from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocuments
+from ledgerd.agent.dead_letters.erasure import AS_PARTY, AS_TEXT, BY_ARRIVAL, BY_CALL, UNCERTAIN_NOT_TEXT
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, dead_letter_event
+from ledgerd.agent.spool.spool import Spool
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.base.runtime.clock import format_time, now_ms
+from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cli.agent.vault import parse_months
 from ledgerd.cli.ledgerctl import app
-from ledgerd.intake.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocuments
-from ledgerd.intake.agent.dead_letters.erasure import AS_PARTY, AS_TEXT, BY_ARRIVAL, BY_CALL, UNCERTAIN_NOT_TEXT
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, dead_letter_event
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.vault.vault import Vault, VaultEntry
 from ledgerd.node.service.vault_maintenance import delete_expired_months
+from ledgerd.records.vault.vault import Vault, VaultEntry
 from tests.ledgerd.audit.receipts.made_chain import PRIVATE, World, private_part
 from tests.ledgerd.cli.agent.vault_commands import ANNA, BEN, NOVEMBER_MS, PARTS, SECRET, Commands, bytes_in, key
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.intake.agent.inputs.call_journal import find_journals
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.agent.sources.call_journal import find_journals
+from ledgerd.agent.spool.spool import Spool
+from ledgerd.records.vault.vault import Vault
 from tests.ledgerd.cli.agent.vault_commands import ANNA, SECRET, Commands, bytes_in
 
 JOURNAL = (Path(__file__).parents[2] / "fixtures" / "hep" / "journal-1.0.0").read_bytes()

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from ledgerd.cli.agent.file_patterns import USUAL_PATTERNS, choose_patterns
 from ledgerd.cli.ledgerctl import app
-from tests.ledgerd.intake.cdr.platforms.cucm.kit import CDR_FILE, FIXTURES
+from tests.ledgerd.cdr.platforms.cucm.kit import CDR_FILE, FIXTURES
 
 START_S = int(time.time()) - 86_400
 NAMES = st.builds(

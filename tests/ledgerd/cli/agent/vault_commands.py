@@ -8,7 +8,7 @@ from typer.testing import CliRunner, Result
 
 from ledger.commitment import make_private_part
 from ledgerd.cli.ledgerctl import app
-from ledgerd.intake.vault.vault import RecordPosition, Vault, VaultEntry
+from ledgerd.records.vault.vault import RecordPosition, Vault, VaultEntry
 
 SECRET = bytes(range(32))
 NOVEMBER_MS = 1_795_231_128_494

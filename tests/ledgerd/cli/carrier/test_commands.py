@@ -10,9 +10,9 @@ from ledgerd.carrier.mediation.trunks.trunks_file import parse_trunk
 from ledgerd.carrier.service.chain_settings import read_platform, read_routing
 from ledgerd.cli.carrier.pairing import finish
 from ledgerd.cli.ledgerctl import app
-from ledgerd.intake.cdr.call_routes import FROM_PARTNER
-from tests.carrier_kit import two_carriers
-from tests.ledgerd.intake.cdr.trunks.kit import route_with
+from ledgerd.records.partners.call_routes import FROM_PARTNER
+from tests.kits.carrier_kit import two_carriers
+from tests.ledgerd.cdr.trunks.kit import route_with
 
 
 def run(command, home):

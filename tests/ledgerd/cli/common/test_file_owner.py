@@ -9,13 +9,13 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.commitment import make_private_part
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
+from ledgerd.agent.spool.spool import Spool
 from ledgerd.base.runtime.file_owner import keep_owner
+from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cli.ledgerctl import app
 from ledgerd.cli.ledgerctl import app as settle
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
-from ledgerd.intake.agent.spool.spool import Spool
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.vault.vault import Vault, VaultEntry
+from ledgerd.records.vault.vault import Vault, VaultEntry
 
 SERVICE = 42_424
 """A user that has no name, as systemd makes them."""

@@ -22,7 +22,7 @@ def test_an_error_at_startup_names_where_the_option_was_set(origin, tmp_path, mo
     def refuse(*_):
         raise ConfigError("unusable", where="--member-secret, --spool")
 
-    monkeypatch.setattr("ledgerd.node.programs.ledger_agent.run_agent", refuse)
+    monkeypatch.setattr("ledgerd.agent.program.ledger_agent.run_agent", refuse)
     monkeypatch.setattr("ledgerd.base.runtime.logs.set_up_logs", lambda *_: None)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "agent.toml").write_text('member_secret = "secret"\n')

@@ -13,8 +13,8 @@ from ledger.cdr import DeviceClass
 from ledger.errors import ConfigError
 from ledger.rules.ruleset import default_rule_set_pin
 from ledgerd.cli.ledgerctl import app
-from ledgerd.intake.cdr.energy_defaults import DEVICES
-from ledgerd.intake.config.energy_options import parse_energy_profile
+from ledgerd.records.energy.energy_defaults import DEVICES
+from ledgerd.setup.config.energy_options import parse_energy_profile
 
 GUIDE = (Path(__file__).parents[4] / "docs" / "reference" / "energy.md").read_text()
 

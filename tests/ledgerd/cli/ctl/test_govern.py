@@ -22,10 +22,10 @@ from ledger.transaction import LIFETIME_MS_MAX, Transaction
 from ledgerd.base.runtime.keyfile import read_key
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.ctl.govern import find_proposal, parse_key_id, proposal_status_lines
+from ledgerd.governance.decision_text import describe_proposal
+from ledgerd.governance.governance import TransactionProgress, TransactionSubmitter, not_final_error, submit_to_any
 from ledgerd.remote import ApiFault, Client
-from ledgerd.remote.decision_text import describe_proposal
-from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter, not_final_error, submit_to_any
-from tests.manual import commands_of, read_page
+from tests.kits.manual import commands_of, read_page
 
 ROOT = Path(__file__).parents[4]
 GENESIS = genesis_from_json((ROOT / "genesis.json").read_bytes())

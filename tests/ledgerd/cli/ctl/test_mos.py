@@ -17,7 +17,7 @@ from ledger.models.mos_scales import MOS_CLASSES_MILLI
 from ledger.models.tables import CODECS
 from ledgerd.cli.ctl import mos
 from ledgerd.cli.ledgerctl import app
-from tests.ledgerd.intake.cdr.captures import impaired_calls
+from tests.ledgerd.cdr.captures import impaired_calls
 
 GUIDE = (Path(__file__).parents[4] / "docs" / "reference" / "quality.md").read_text(encoding="utf-8")
 

@@ -10,11 +10,11 @@ import pytest
 from ledger.genesis import chain_id_of, genesis_from_json
 from ledgerd.base.http.certificates import read_certificate
 from ledgerd.base.runtime.keyfile import read_key, read_secret, read_tokens
-from ledgerd.intake.config.options import load_config
 from ledgerd.setup import carrier_location, node_creation
+from ledgerd.setup.config.options import load_config
 from ledgerd.setup.member_file import read_member_file
-from tests.passphrase_kit import contents_of, phrases, raw_secrets  # noqa: F401
-from tests.token_kit import needs_softhsm, token  # noqa: F401
+from tests.kits.passphrase_kit import contents_of, phrases, raw_secrets  # noqa: F401
+from tests.kits.token_kit import needs_softhsm, token  # noqa: F401
 
 PACKAGE_CONFIG = Path(__file__).parents[4] / "scripts/packaging/node.toml"
 

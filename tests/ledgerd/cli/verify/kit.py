@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 
-from tests.manual import read_page
+from tests.kits.manual import read_page
 
 GUIDE = "\n".join(read_page(page) for page in ("light-client", "transparency-log"))
 

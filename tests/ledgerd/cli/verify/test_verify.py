@@ -21,8 +21,8 @@ from ledgerd.audit.receipts.receipt import make_receipt
 from ledgerd.audit.reference.__main__ import main as referred
 from ledgerd.audit.transparency_log.chain_notes import make_note
 from ledgerd.audit.transparency_log.signed_notes import LogKey, parse_note, parse_tree_head
+from ledgerd.backup.backup_file import BackupInfo, BackupWriter
 from ledgerd.cli.verify.verify import main
-from ledgerd.node.backup.backup_file import BackupInfo, BackupWriter
 from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
 from tests.ledgerd.audit.tamper import Parts, longer_spelling
 

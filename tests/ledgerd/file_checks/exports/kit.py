@@ -3,10 +3,10 @@
 import csv
 from datetime import UTC, datetime, timedelta
 
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.worker import to_documents
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
 
 START = datetime(2026, 11, 20, 8, 0, 7, tzinfo=UTC)
 

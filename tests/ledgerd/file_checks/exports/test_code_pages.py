@@ -4,10 +4,10 @@ import duckdb
 import msgspec
 import pytest
 
+from ledgerd.cdr.platforms.mapping.export_rows import row_identity
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.questions import open_questions, settled_choices
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.intake.cdr.platforms.mapping.export_rows import row_identity
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.price_list import read_deck
 from tests.ledgerd.file_checks.exports.kit import at, calls_of

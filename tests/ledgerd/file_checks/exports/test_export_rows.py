@@ -6,12 +6,12 @@ from hashlib import sha256
 import pytest
 
 from ledger.errors import FieldError
-from ledgerd.intake.agent.building.build_results import BuiltRecord, content_hash_input
-from ledgerd.intake.agent.spool.frames import Frame
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
+from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input
+from ledgerd.agent.spool.frames import Frame
+from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
+from tests.ledgerd.agent.building.builder_kit import PROFILES, make_builder
 from tests.ledgerd.file_checks.exports.kit import START, at, calls_of, documents_of, row, write
-from tests.ledgerd.intake.agent.building.builder_kit import PROFILES, make_builder
 
 START_MS = int(START.timestamp()) * 1000
 

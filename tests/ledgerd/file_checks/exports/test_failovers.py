@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from ledgerd.intake.cdr.platforms.parsed_calls import OutgoingSide
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.platforms.parsed_calls import OutgoingSide
+from ledgerd.cdr.trunks.call_sides import CallSides
 from tests.ledgerd.file_checks.exports.kit import at, calls_of, row, write
 
 SUPPLIERS = ("198.51.100.2", "198.51.100.3")

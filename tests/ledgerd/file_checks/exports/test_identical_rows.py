@@ -2,7 +2,7 @@
 
 import pytest
 
-from ledgerd.intake.cdr.rows.export_ids import is_identical_row
+from ledgerd.cdr.rows.export_ids import is_identical_row
 from tests.ledgerd.file_checks.exports.kit import calls_of, row, write
 
 A, B, C, D = (row(serial, **{"Call ID": None}) for serial in range(4))

@@ -7,19 +7,19 @@ from itertools import accumulate, count, product
 import pytest
 from msgspec.structs import replace
 
+from ledgerd.agent.building.call_assembly import GROUP_MS, KEEP_MS, JoinTimeouts, assemble_calls, document_role
+from ledgerd.agent.building.pending_documents import PendingDocument
 from ledgerd.carrier.mediation.router.sorter import CallSorter
+from ledgerd.cdr.joining import split_documents
+from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
+from ledgerd.cdr.platforms.parsed_calls import merge_key
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.rows.parts import AMBIGUOUS_DURATIONS, AMBIGUOUS_REPEAT, CONTRADICTION, MISSING_PART
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.questions import open_questions, settled_choices
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.intake.agent.building.call_assembly import GROUP_MS, KEEP_MS, JoinTimeouts, assemble_calls, document_role
-from ledgerd.intake.agent.building.pending_documents import PendingDocument
-from ledgerd.intake.cdr.joining import split_documents
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
-from ledgerd.intake.cdr.platforms.parsed_calls import merge_key
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.rows.parts import AMBIGUOUS_DURATIONS, AMBIGUOUS_REPEAT, CONTRADICTION, MISSING_PART
 from tests.ledgerd.file_checks.exports.kit import calls_of, row, write
 
 pytestmark = pytest.mark.slow

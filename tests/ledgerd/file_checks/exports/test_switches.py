@@ -9,13 +9,13 @@ import pytest
 import xlsxwriter
 
 from ledger.errors import ConfigError
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.trunks.number_formats import dial_string
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
 from ledgerd.file_checks.exports.export_file import ExportFile, cells_of
 from ledgerd.file_checks.exports.questions import open_questions, settled_choices
 from ledgerd.file_checks.verdict.choices import SWITCHES, Choices, add_options
 from ledgerd.file_checks.verdict.profiles import Profile, format_profile, parse_profile, switch_profile
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.cdr.trunks.number_formats import dial_string
 from tests.ledgerd.file_checks.exports import kit
 from tests.ledgerd.file_checks.exports.switch_kit import (
     CUSTOMER,

@@ -12,15 +12,15 @@ import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import EncodingError, StoreError
+from ledgerd.agent.sources.followed_export import ExportFollower
+from ledgerd.agent.sources.followed_file import FileFollower
+from ledgerd.agent.sources.source_states import read_state
+from ledgerd.agent.sources.watched_files import WatchedFolder, parse_file_watch_settings
+from ledgerd.agent.sources.watches import DocumentSample
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
 from ledgerd.cli.ledgerctl import app
 from ledgerd.file_checks.exports.worker import read_export
-from ledgerd.intake.agent.inputs.followed_export import ExportFollower
-from ledgerd.intake.agent.inputs.followed_file import FileFollower
-from ledgerd.intake.agent.inputs.source_states import read_state
-from ledgerd.intake.agent.inputs.watched_files import WatchedFolder, parse_file_watch_settings
-from ledgerd.intake.agent.inputs.watches import DocumentSample
-from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter, preset_adapter
-from ledgerd.intake.config.options import read_toml
+from ledgerd.setup.config.options import read_toml
 from tests.ledgerd.file_checks.exports.switch_kit import model, sansay
 
 pytestmark = pytest.mark.slow

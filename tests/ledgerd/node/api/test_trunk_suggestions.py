@@ -4,10 +4,10 @@ import pytest
 
 from ledger.number_entries import NumberRangeEntry
 from ledger.state.state import EMPTY_STATE
-from ledgerd.intake.cdr.pair_linker import match_pair_trunks
-from ledgerd.intake.cdr.trunks.trunk_lists import CallAddresses
+from ledgerd.call_verification.numbering import Numbering
+from ledgerd.cdr.trunks.trunk_lists import CallAddresses
 from ledgerd.node.api.pairs.suggestions import suggest_trunks
-from ledgerd.node.calls.numbering import Numbering
+from ledgerd.records.partners.pair_linker import match_pair_trunks
 
 STATE = EMPTY_STATE.changed(
     {

@@ -10,13 +10,13 @@ from aiohttp import web
 from ledger.crypto import PrivateKey
 from ledger.storage.store import MemoryStore
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.intake.config.options import NodeConfig
-from ledgerd.node.calls.messages import CallAnnouncement, CallMessage
+from ledgerd.call_verification.messages import CallAnnouncement, CallMessage
 from ledgerd.node.service.node import Node
 from ledgerd.node.service.peer_transport import make_transport
 from ledgerd.node.simulator.sim_chain import SimChain
+from ledgerd.setup.config.options import NodeConfig
 from p2p.transport import PATH, Transport
-from tests.waiting import end_serving
+from tests.kits.waiting import end_serving
 
 Start = Callable[..., Awaitable["End"]]
 

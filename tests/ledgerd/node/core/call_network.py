@@ -12,9 +12,9 @@ from ledger.crypto import PrivateKey
 from ledger.errors import LedgerError
 from ledger.genesis import Role
 from ledger.state_entries import KeyEntry, KeyStatus
-from ledgerd.node.calls.messages import CallAnnouncement, CallMessage
-from ledgerd.node.calls.service import call_messenger
-from ledgerd.node.calls.service.call_messenger import CallMessenger
+from ledgerd.call_verification.messages import CallAnnouncement, CallMessage
+from ledgerd.call_verification.service import call_messenger
+from ledgerd.call_verification.service.call_messenger import CallMessenger
 from p2p.messages import Message, decode_message, encode_message
 
 START_MS = 1_780_000_000_000

@@ -21,8 +21,8 @@ from p2p import limits
 from p2p.inventory_entries import ReceivedTransaction
 from p2p.links import LinkState
 from p2p.messages import Transactions
+from tests.kits.waiting import WAIT_S, until
 from tests.ledgerd.node.core.driver_kit import Place
-from tests.waiting import WAIT_S, until
 
 COUNT = 40
 SPOILT = 7

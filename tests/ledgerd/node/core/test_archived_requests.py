@@ -18,9 +18,9 @@ from ledgerd.node.core.snapshot_and_archive_requests import ArchivedBlockRequest
 from ledgerd.node.core.store_with_archive import StoreWithArchive
 from p2p import limits
 from p2p.messages import GetBodies, GetTransactions, Message, Status
+from tests.kits.waiting import WAIT_S
 from tests.ledgerd.audit.archive.archive_kit import HEIGHTS
 from tests.ledgerd.node.core.test_block_archiver import FLOOR, all_steps, filled, genesis, keeper, place, store, tx_ids
-from tests.waiting import WAIT_S
 
 __all__ = ["filled", "genesis", "place", "store"]
 PEER, OTHER = b"a peer", b"another"

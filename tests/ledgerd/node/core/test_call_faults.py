@@ -9,14 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.crypto import PrivateKey
-from ledgerd.node.calls.messages import (
+from ledgerd.call_verification.messages import (
     ConfirmationStatus,
     NumberAnswer,
     NumberAnswers,
     NumberQuestion,
 )
-from ledgerd.node.calls.service import call_messenger
-from ledgerd.node.calls.service.call_messenger import CallMessenger
+from ledgerd.call_verification.service import call_messenger
+from ledgerd.call_verification.service.call_messenger import CallMessenger
 from p2p import limits
 from p2p.call_key_certificates import call_key_digest
 from p2p.call_messages import (

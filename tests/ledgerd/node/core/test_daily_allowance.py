@@ -10,8 +10,8 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.node.simulator.sim_chain import SimChain, producer_key
 from p2p.messages import Transactions
+from tests.kits.waiting import until
 from tests.ledgerd.node.core.driver_kit import Place
-from tests.waiting import until
 
 
 @pytest.fixture

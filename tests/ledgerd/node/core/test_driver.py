@@ -47,8 +47,8 @@ from p2p.messages import (
     Transactions,
     Votes,
 )
+from tests.kits.waiting import WAIT_S, until
 from tests.ledgerd.node.core.driver_kit import Place
-from tests.waiting import WAIT_S, until
 
 
 class DamagedStore(MemoryStore):

@@ -21,7 +21,7 @@ from ledger.transaction import make_transaction
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.node.service.node import Node
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from tests.waiting import WAIT_S, until
+from tests.kits.waiting import WAIT_S, until
 
 PRODUCER, OBSERVER, SUBMIT = (PrivateKey.from_seed(name) for name in (b"producer", b"observer", b"submit"))
 

@@ -20,8 +20,8 @@ from ledgerd.node.service.node import Node
 from ledgerd.node.simulator.sim_chain import is_stand_in_signature, producer_key
 from p2p.links import LinkState
 from p2p.messages import Message, decode_message, encode_message
+from tests.kits.waiting import until
 from tests.ledgerd.node.core.key_chain import MEMBERS, Chain
-from tests.waiting import until
 
 HONEST, GARBLED, LATE = MEMBERS - 3, MEMBERS - 2, MEMBERS - 1
 """Members without a seat."""

@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 from ledger.errors import StoreFull
 from ledgerd.node.core import governance_turns
 from ledgerd.node.core.governance_turns import submit_due_transactions
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 
 async def test_submission_loop_continues_after_a_refusal() -> None:

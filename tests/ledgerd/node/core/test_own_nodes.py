@@ -8,9 +8,9 @@ import pytest
 
 from ledger.number_entries import NumberRangeEntry
 from ledger.state.state import EMPTY_STATE
-from ledgerd.node.calls.messages import Verdict
-from ledgerd.node.calls.numbering import Numbering
-from ledgerd.node.calls.service.call_verification import CallVerification
+from ledgerd.call_verification.messages import Verdict
+from ledgerd.call_verification.numbering import Numbering
+from ledgerd.call_verification.service.call_verification import CallVerification
 from tests.ledgerd.node.core.call_network import Network
 
 ANNA, BERTA = "+442071838750", "+442071838751"

@@ -17,8 +17,8 @@ from ledger.storage.leveldb import LevelStore
 from ledger.storage.segments import REPAIR
 from ledger.storage.store import WriteBatch
 from ledger.transaction import Transaction, tx_id_of
+from ledgerd.base.runtime.scrubber import describe_damage
 from ledgerd.node.core.peer_fetcher import FetchPeer, PeerFetcher
-from ledgerd.node.core.scrubber import describe_damage
 from ledgerd.node.core.segment_repair import SegmentRepair
 from p2p.limits import TRANSACTIONS_MAX
 from p2p.messages import GetTransactions, Message, MissingType, NotFound, Transactions

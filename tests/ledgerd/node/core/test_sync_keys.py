@@ -24,8 +24,8 @@ from ledgerd.node.simulator.sim_chain import (
 from p2p import limits
 from p2p.links import LinkState
 from p2p.messages import Message
+from tests.kits.waiting import until
 from tests.ledgerd.node.core.key_chain import MEMBERS, Chain
-from tests.waiting import until
 
 SOURCE, TARGET = 5, 6
 """Members without a seat: they keep the chain and sign nothing."""

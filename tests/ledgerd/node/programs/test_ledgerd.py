@@ -13,9 +13,9 @@ from ledger.errors import ConfigError, StoreFull
 from ledger.genesis import chain_id_of, genesis_to_json
 from ledger.storage.leveldb import LevelStore
 from ledgerd.base.runtime.keyfile import write_key
-from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.node.programs.ledgerd import refuse_foreign_files, running_node
 from ledgerd.node.service.node import bind_store
+from ledgerd.setup.config.options import Address, NodeConfig
 from tests.p2p.snapshot_kit import GENESIS, Net, governed_rows, store_of
 
 

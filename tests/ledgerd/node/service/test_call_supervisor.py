@@ -19,26 +19,26 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, FieldError, LedgerError
 from ledger.storage.store import MemoryStore
 from ledgerd.base.http.errors import ServiceDown
-from ledgerd.intake.config.options import Address, NodeConfig
+from ledgerd.call_verification.impairments import Impairment
+from ledgerd.call_verification.registrations import NONCE_BYTES, Registration
+from ledgerd.call_verification.service import node_view
+from ledgerd.call_verification.service.call_messenger import PAUSE_S, CallMessenger
+from ledgerd.call_verification.service.call_options import CallOptions
+from ledgerd.call_verification.service.call_results import CallFigures
+from ledgerd.call_verification.service.direct_connections import DirectConnection, DirectConnections
+from ledgerd.call_verification.service.node_view import PAUSE_MS, STALE_MS, UNKNOWN_LAG_BLOCKS, NodeActions, NodeView
+from ledgerd.call_verification.service.rpc import LocalObjects, RemoteObjects
+from ledgerd.call_verification.service.user_registrations import UserRegistrations
+from ledgerd.call_verification.service.user_subscriptions import SAME_NUMBER_MAX, UserSubscriptions
 from ledgerd.node.api.calls.call_endpoints import CallEndpoints
-from ledgerd.node.calls.impairments import Impairment
-from ledgerd.node.calls.registrations import NONCE_BYTES, Registration
-from ledgerd.node.calls.service import node_view
-from ledgerd.node.calls.service.call_messenger import PAUSE_S, CallMessenger
-from ledgerd.node.calls.service.call_options import CallOptions
-from ledgerd.node.calls.service.call_results import CallFigures
-from ledgerd.node.calls.service.direct_connections import DirectConnection, DirectConnections
-from ledgerd.node.calls.service.node_view import PAUSE_MS, STALE_MS, UNKNOWN_LAG_BLOCKS, NodeActions, NodeView
-from ledgerd.node.calls.service.rpc import LocalObjects, RemoteObjects
-from ledgerd.node.calls.service.user_registrations import UserRegistrations
-from ledgerd.node.calls.service.user_subscriptions import SAME_NUMBER_MAX, UserSubscriptions
 from ledgerd.node.service import call_process, call_supervisor
 from ledgerd.node.service.call_process import CallProcess
 from ledgerd.node.service.call_supervisor import CallSupervisor
 from ledgerd.node.service.node import Node
 from ledgerd.node.simulator.sim_chain import SimChain
+from ledgerd.setup.config.options import Address, NodeConfig
 from p2p.call_messages import Reaches
-from tests.waiting import until
+from tests.kits.waiting import until
 
 KEEP_ALIVE = ("GET", "/v1/calls/proxies/sip-1", b"", b"")
 
@@ -89,7 +89,7 @@ async def test_it_is_restarted_if_it_ends_or_hangs(
             # They are for the node, which still needs it.
             process.send_signal(number)
         assert (await calls.request(CallEndpoints.request, *KEEP_ALIVE)).status == 200
-        monkeypatch.setattr("ledgerd.node.calls.service.call_client.TIMEOUT_S", 1.0)
+        monkeypatch.setattr("ledgerd.node.core.call_client.TIMEOUT_S", 1.0)
         process.send_signal(how)
         # The user's stream ends.
         assert [event async for event in subscription] == []

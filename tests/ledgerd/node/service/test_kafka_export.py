@@ -17,8 +17,8 @@ from ledger.errors import ArchiveUnavailable, LedgerError, StoreFull
 from ledger.genesis import Genesis
 from ledger.storage.store import MemoryStore, Store, WriteBatch
 from ledgerd.audit.receipts.receipt import verify_receipt
-from ledgerd.intake.kafka.producer import ProducerMessage
-from ledgerd.intake.kafka.topic_address import TopicAddress
+from ledgerd.base.kafka.producer import ProducerMessage
+from ledgerd.base.kafka.topic_address import TopicAddress
 from ledgerd.node.service import kafka_export
 from ledgerd.node.service.kafka_export import ROW, KafkaExport
 from ledgerd.node.service.kafka_export_worker import BatchResult, ExportBatch, kafka_messages_of

@@ -9,9 +9,9 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from ledger.errors import ConfigError
 from ledger.storage.store import MemoryStore
-from ledgerd.intake.config.options import NodeConfig
 from ledgerd.node.core.snapshot_join import SnapshotJoin
 from ledgerd.node.service.snapshot_start import join_by_snapshot, make_progress_api
+from ledgerd.setup.config.options import NodeConfig
 from tests.ledger.ledger_samples import GENESIS, NODE_KEYS
 
 

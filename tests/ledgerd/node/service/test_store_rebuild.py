@@ -18,12 +18,12 @@ from ledger.errors import StoreDamaged, StoreLocked
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, WriteBatch
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.intake.config.options import Address, NodeConfig, load_config
 from ledgerd.node.programs.ledgerd import read_genesis
 from ledgerd.node.service import store_rebuild
 from ledgerd.node.service.snapshot_start import Stopped
 from ledgerd.node.service.store_rebuild import can_rebuild, rebuild_store
 from ledgerd.setup.cluster import make_cluster
+from ledgerd.setup.config.options import Address, NodeConfig, load_config
 
 ROW = KeySpace.META.value + b"row"
 DAMAGE = StoreDamaged("LevelDB detected corruption")

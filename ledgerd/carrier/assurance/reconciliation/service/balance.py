@@ -12,6 +12,7 @@ from functools import partial
 from typing import NamedTuple
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import CallCount, read_call_counts
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.assurance.reconciliation.call_flow import CallFlow, balance_calls
 from ledgerd.carrier.billing.findings import Finding
@@ -23,7 +24,6 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_calls import PASSING_MS, SYNC_WAIT_S, ChainCalls
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.agent.call_counts import CallCount, read_call_counts
 from ledgerd.rating.periods import Days
 
 

@@ -34,7 +34,7 @@ from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.json_requests import read_query
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 
 _Time = Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
 

@@ -14,6 +14,7 @@ import msgspec
 
 from ledger.errors import FieldError
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import DELIVERED, RECEIVED, read_call_counts
 from ledgerd.carrier.assurance.reconciliation.open_items import make_notices, make_open_items
 from ledgerd.carrier.assurance.reconciliation.service.checks.check_list import View, run_checks
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
@@ -36,8 +37,7 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_calls import ChainCalls
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.partner_rates import list_tariffs
-from ledgerd.intake.agent.call_counts import DELIVERED, RECEIVED, read_call_counts
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.rating.periods import format_day
 
 ROUTING_WAIT_S: Final = 10.0

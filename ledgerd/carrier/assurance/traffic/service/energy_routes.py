@@ -33,10 +33,7 @@ from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.site_energy import set_country
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input, read_query
-from ledgerd.intake.cdr.energy_defaults import SITE_BASIS, describe_assumptions, site_zones
-from ledgerd.intake.cdr.energy_profile import EnergyProfile
-from ledgerd.intake.config.energy_options import parse_energy_profile
-from ledgerd.levels.energy_report import (
+from ledgerd.governance.levels.energy_report import (
     EnergyByMethod,
     EnergySums,
     GroupSums,
@@ -47,8 +44,17 @@ from ledgerd.levels.energy_report import (
     month_energy,
     months_table,
 )
-from ledgerd.levels.meter_readings import MeteredMonth, MeterReading, enter_reading, parse_months, read_meter_readings
+from ledgerd.governance.levels.meter_readings import (
+    MeteredMonth,
+    MeterReading,
+    enter_reading,
+    parse_months,
+    read_meter_readings,
+)
 from ledgerd.rating.periods import Days
+from ledgerd.records.energy.energy_defaults import SITE_BASIS, describe_assumptions, site_zones
+from ledgerd.records.energy.energy_profile import EnergyProfile
+from ledgerd.setup.config.energy_options import parse_energy_profile
 
 APPLY_WAIT_S: Final = 30.0
 """How long a request waits for the chains to restart with a new country."""

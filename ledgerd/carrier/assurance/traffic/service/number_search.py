@@ -19,18 +19,18 @@ from ledgerd.carrier.assurance.traffic.selection import Selection
 from ledgerd.carrier.assurance.traffic.service.traffic_upkeep import TrafficService
 from ledgerd.carrier.mediation.duplicates.chain_vaults import ChainVault, open_vault
 from ledgerd.carrier.service.carrier_service import CarrierService
-from ledgerd.intake.cdr.numbers import normalize_party
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.intake.cdr.trunks.number_formats import (
+from ledgerd.cdr.numbers import normalize_party
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.number_formats import (
     POSSIBLE,
     dial_string,
     find_readings,
     normalize_format,
     remove_prefix,
 )
-from ledgerd.intake.vault.call_destinations import CallParties, read_parties
-from ledgerd.intake.vault.key_files import month_of
-from ledgerd.intake.vault.stored_spellings import calls_of_party
+from ledgerd.records.vault.call_destinations import CallParties, read_parties
+from ledgerd.records.vault.key_files import month_of
+from ledgerd.records.vault.stored_spellings import calls_of_party
 
 RECORDS_MAX: Final = 50_000
 """How many of a number's records are examined in each vault, the latest first."""

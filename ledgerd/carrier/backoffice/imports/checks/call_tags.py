@@ -13,8 +13,8 @@ from ledgerd.carrier.backoffice.imports.checks.source_messages import UnpricedCh
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.mediation.sources.doubts import DifferingAccount
 from ledgerd.carrier.mediation.sources.waiting_charges import WaitingCharge
-from ledgerd.intake.cdr.call_ids import SECRET_PURPOSE, derive_call_ids
-from ledgerd.intake.vault.key_files import derive_key
+from ledgerd.records.partners.call_ids import SECRET_PURPOSE, derive_call_ids
+from ledgerd.records.vault.key_files import derive_key
 
 TAGS: Final = 1 << 16
 """Too few to identify a call. A tag is the remainder of the ID that the call's legs have."""

@@ -55,8 +55,8 @@ from ledgerd.carrier.backoffice.imports.checks.source_messages import (
 from ledgerd.carrier.mediation.routed_calls.quotes import QuotedCall
 from ledgerd.carrier.mediation.sources.doubts import DifferingAccount
 from ledgerd.carrier.service.partner_rates import ChainHost, quote_calls, rates_of
+from ledgerd.cdr.files.file_summary import CallDoubt, ChargeFigures, NoteSubject
 from ledgerd.file_checks.verdict.assumptions import MATERIAL_SHARE
-from ledgerd.intake.agent.inputs.file_summary import CallDoubt, ChargeFigures, NoteSubject
 from ledgerd.rating.decks.deck_choices import BY_LRN
 from ledgerd.rating.money import CALL_PLACES, format_total
 from ledgerd.rating.schedule.billed_duration import billed_seconds

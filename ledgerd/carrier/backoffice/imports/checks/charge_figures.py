@@ -13,7 +13,7 @@ from typing import Final
 
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.mediation.routed_calls.quotes import Quote
-from ledgerd.intake.agent.inputs.file_summary import ChargeFigures
+from ledgerd.cdr.files.file_summary import ChargeFigures
 from ledgerd.rating.money import format_total
 
 NAMED_ACCOUNTS_MAX: Final = 3

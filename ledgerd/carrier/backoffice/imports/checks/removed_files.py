@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreError
+from ledgerd.agent.sources.watched_files import DONE, FAILED
 from ledgerd.carrier.backoffice.imports.checks.unread_files import (
     UnreadFile,
     digest_of,
@@ -22,8 +23,7 @@ from ledgerd.carrier.backoffice.imports.checks.unread_files import (
     name_of_input,
 )
 from ledgerd.carrier.mediation.sources.file_log import DIGEST_BYTES, FailedFile, FileLog, without_numbers
-from ledgerd.intake.agent.inputs.file_summary import MovedFile
-from ledgerd.intake.agent.inputs.watched_files import DONE, FAILED
+from ledgerd.cdr.files.file_summary import MovedFile
 
 _NUMBER_SUFFIX: Final = re.compile(r"\.[0-9]{1,5}\Z")
 """A watch adds it to a name that is taken."""

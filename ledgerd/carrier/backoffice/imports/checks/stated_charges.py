@@ -12,11 +12,11 @@ from ledgerd.carrier.backoffice.imports.checks.source_messages import StatedChar
 from ledgerd.carrier.mediation.routed_calls.examination import ReadCall
 from ledgerd.carrier.mediation.routed_calls.table import Route, RoutingTable
 from ledgerd.carrier.mediation.sources.waiting_charges import WaitingCharge
-from ledgerd.intake.agent.inputs.file_summary import StatedRow, StatedSample
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.files.file_summary import StatedRow, StatedSample
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.records.partners.call_routes import talk_seconds
 
 _FIELD_PREFIX: Final = {INCOMING: "", OUTGOING: "supplier_"}
 """What precedes ``charge`` and ``billed`` in the names of each side's fields."""

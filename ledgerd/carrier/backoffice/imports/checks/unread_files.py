@@ -19,8 +19,7 @@ from typing import Final, Literal, NamedTuple
 
 from ledger.storage.durable_files import is_present, is_regular_file
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
-from ledgerd.intake.agent.inputs.document_reader import GZIP_MAGIC
-from ledgerd.intake.agent.inputs.watched_files import (
+from ledgerd.agent.sources.watched_files import (
     DONE,
     FAILED,
     REASON_SUFFIX,
@@ -28,6 +27,7 @@ from ledgerd.intake.agent.inputs.watched_files import (
     FolderSettings,
     FollowedFileSettings,
 )
+from ledgerd.cdr.files.document_reader import GZIP_MAGIC
 
 STREAMED_BYTES_MAX: Final = 64 * 1024
 STREAMED_MS: Final = 30_000

@@ -19,8 +19,8 @@ from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.sources.file_log import WatchedFile, without_numbers
 from ledgerd.carrier.mediation.sources.source_counts import source_name
 from ledgerd.carrier.service.partner_rates import ChainHost
-from ledgerd.intake.agent.inputs.file_summary import FileSummary, MovedFile
-from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.cdr.files.file_summary import FileSummary, MovedFile
+from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 
 
 class WatchObserver:

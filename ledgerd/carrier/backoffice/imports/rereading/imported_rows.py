@@ -17,12 +17,12 @@ from ledger.batch_crypto import hmac_each
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.mediation.duplicates.same_call import SHIFT_MS_MAX
 from ledgerd.carrier.mediation.sources.file_log import SkippedRows
+from ledgerd.cdr.platforms.base import Adapter, DocumentKind
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.file_checks.exports.export_file import cells_of
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.platforms.base import Adapter, DocumentKind
-from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.partners.call_routes import talk_seconds
+from ledgerd.records.vault.vault import Vault
 
 
 class RowDigest(NamedTuple):

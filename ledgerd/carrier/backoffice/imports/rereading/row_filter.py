@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
+from ledgerd.agent.call_counts import DUPLICATE, RECEIVED, CountChanges
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.backoffice.imports.rejected_rows import OpenRejections
@@ -16,11 +17,10 @@ from ledgerd.carrier.mediation.routed_calls.manifests import RowSource
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.sources.source_counts import source_name
 from ledgerd.carrier.mediation.sources.source_log import source_in
-from ledgerd.intake.agent.call_counts import DUPLICATE, RECEIVED, CountChanges
-from ledgerd.intake.cdr.call_routes import talk_seconds
-from ledgerd.intake.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.rows.export_ids import export_number
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.rows.export_ids import export_number
+from ledgerd.records.partners.call_routes import talk_seconds
 
 
 class RereadRowFilter:

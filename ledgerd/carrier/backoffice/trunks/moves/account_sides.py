@@ -40,9 +40,9 @@ from ledgerd.carrier.billing.terms.partner_terms import Amendment
 from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import WithdrawnCall
 from ledgerd.carrier.mediation.trunks.open_moves import OpenMove
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.cdr.call_routes import LOOP_SUFFIX
-from ledgerd.intake.cdr.day_keys import key_of_day
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.partners.call_routes import LOOP_SUFFIX
+from ledgerd.records.partners.day_keys import key_of_day
+from ledgerd.records.vault.vault import Vault
 
 _QUERY: Final = f"""WITH wanted AS (
         SELECT partner, place, start_ms - coalesce(shift_ms, 0) AS setup_ms, talk_ms, call_key, shift_ms

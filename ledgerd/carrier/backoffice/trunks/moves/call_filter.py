@@ -19,10 +19,10 @@ from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.mediation.router.trunk_changes import TrunkChange, TrunkState, owners_of
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.cdr.trunks.assigned import direction_of
-from ledgerd.intake.cdr.trunks.matching import CACHED_MAX
-from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.trunks.assigned import direction_of
+from ledgerd.cdr.trunks.matching import CACHED_MAX
+from ledgerd.cdr.trunks.overlaps import TrunkOutline
 
 _BOTH_SIDES: Final = frozenset({INCOMING, OUTGOING})
 

@@ -47,6 +47,7 @@ import msgspec
 
 import ledgerd
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.agent.call_counts import DELIVERED_AGAIN, DUPLICATE, read_counts_since
 from ledgerd.carrier.backoffice.trunks.moves.call_filter import CallFilter
 from ledgerd.carrier.backoffice.trunks.moves.misrouted_calls import MARGIN_MS, Difference, SlotComparison, Total
 from ledgerd.carrier.backoffice.trunks.moves.recorded_sides import SlotSummaries, SlotSummary, read_slots
@@ -55,8 +56,7 @@ from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.router.trunk_changes import TrunkChange, TrunkState, hash_name
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.agent.call_counts import DELIVERED_AGAIN, DUPLICATE, read_counts_since
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 TRIAL_S: Final = 1.0
 """After comparing for this long, a request gives up if its pace shows that it would miss its deadline."""

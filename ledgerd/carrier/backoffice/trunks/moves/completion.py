@@ -34,7 +34,7 @@ from ledgerd.carrier.mediation.trunks.open_moves import MoveKey, OpenMove
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import cover_of_agreements
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 PAUSE_MIN_S: Final = 0.2
 PAUSE_MAX_S: Final = 60.0

@@ -14,10 +14,10 @@ from ledgerd.carrier.backoffice.trunks.moves.recorded_sides import RecordedSide
 from ledgerd.carrier.mediation.routed_calls.quotes import QuotedCall
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.trunk_changes import TrunkChange
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.cdr.trunks.declarations import TrunkRule
-from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline
-from ledgerd.intake.cdr.trunks.specificity import most_specific
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.trunks.declarations import TrunkRule
+from ledgerd.cdr.trunks.overlaps import TrunkOutline
+from ledgerd.cdr.trunks.specificity import most_specific
 
 
 def is_removal(change: TrunkChange) -> bool:

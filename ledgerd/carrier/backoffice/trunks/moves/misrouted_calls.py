@@ -56,11 +56,11 @@ from ledgerd.carrier.mediation.router.trunk_changes import TrunkChange, hash_nam
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.partner_rates import quote_calls
-from ledgerd.intake.cdr.call_routes import CallRoute
-from ledgerd.intake.cdr.numbers import DIGITS_MIN
-from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
+from ledgerd.cdr.numbers import DIGITS_MIN
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.matching import MatchedTrunk, MatchedTrunks
+from ledgerd.records.partners.call_routes import CallRoute
 
 _Kind = Literal["misrouted", "unbilled_side", "uncomparable"]
 _UNITS: Final = 10_000

@@ -29,6 +29,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.backoffice.trunks.moves.account_sides import AccountSide
 from ledgerd.carrier.mediation.routed_calls.held_calls import Documents, RoutedCall
@@ -36,16 +37,15 @@ from ledgerd.carrier.mediation.routed_calls.table import HISTORY_MS, Destination
 from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import Fate, Release, WithdrawnCall
 from ledgerd.carrier.mediation.router.recorded_cdrs import CdrRecovery
 from ledgerd.carrier.mediation.router.router import Router
-from ledgerd.intake.agent.chain_agent import ChainAgent
-from ledgerd.intake.cdr.builder import private_fields
-from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes, talk_seconds
-from ledgerd.intake.cdr.numbers import DIGITS_MIN
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.sensitive_calls import is_reduced
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.number_formats import dial_string
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.numbers import DIGITS_MIN
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.number_formats import dial_string
+from ledgerd.records.builder import private_fields
+from ledgerd.records.partners.call_routes import CallRoute, decode_routes, talk_seconds
+from ledgerd.records.sensitive_calls import is_reduced
+from ledgerd.records.vault.vault import Vault
 
 
 class Passage(NamedTuple):

@@ -21,7 +21,7 @@ from ledgerd.carrier.backoffice.trunks.moves.passing_on import NewPartners, Pass
 from ledgerd.carrier.mediation.duplicates.delivered_calls import WithdrawnSide
 from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import Fate, WithdrawnCall
 from ledgerd.carrier.mediation.trunks.open_moves import MoveKey, OpenMove
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 
 SIDE_HASH_BYTES: Final = 4
 _OTHER_SIDE: Final = {INCOMING: OUTGOING, OUTGOING: INCOMING}

@@ -15,6 +15,7 @@ import msgspec
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.agent.call_counts import DELIVERED, CallCount
 from ledgerd.carrier.backoffice.trunks.moves.call_filter import CallEnd, CallFilter
 from ledgerd.carrier.billing.accounts.follower import AccountFollower
 from ledgerd.carrier.billing.accounts.former_vaults import vaults_of
@@ -27,9 +28,8 @@ from ledgerd.carrier.billing.statements.own_calls import OwnCalls
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.recorded_calls import locate_records, query_calls
-from ledgerd.intake.agent.call_counts import DELIVERED, CallCount
-from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes
 from ledgerd.rating.periods import runs_of
+from ledgerd.records.partners.call_routes import CallRoute, decode_routes
 
 CallKey = tuple[int, int, int | None]
 _BATCH_SIZE: Final = 500

@@ -11,6 +11,8 @@ from contextlib import ExitStack
 from typing import Final
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import read_call_counts
+from ledgerd.agent.chain_agent import ChainAgent
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.backoffice.trunks.moves.account_sides import AccountSides
 from ledgerd.carrier.backoffice.trunks.moves.passing_on import NewPartners
@@ -24,8 +26,6 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_counts import count_chain
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.destinations import destinations_of
-from ledgerd.intake.agent.call_counts import read_call_counts
-from ledgerd.intake.agent.chain_agent import ChainAgent
 
 SEARCH_S: Final = 5.0
 """How long to wait for accounts that are receiving calls or reading them again."""

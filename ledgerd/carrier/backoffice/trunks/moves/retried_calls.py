@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import RETRIED
 from ledgerd.carrier.mediation.router.trunk_changes import TrunkChange
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.agent.call_counts import RETRIED
 
 
 class RetriedCalls:

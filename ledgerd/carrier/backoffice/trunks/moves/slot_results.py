@@ -17,7 +17,7 @@ import msgspec
 from ledger.errors import StoreDamaged, StoreError
 from ledgerd.carrier.backoffice.trunks.moves.misrouted_calls import Difference, Total
 from ledgerd.carrier.mediation.router.trunk_changes import TrunkChange
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 
 class SlotResult(NamedTuple):

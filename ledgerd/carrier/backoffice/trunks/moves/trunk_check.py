@@ -47,6 +47,7 @@ from weakref import WeakKeyDictionary
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, QUARTER_HOUR_MS
+from ledgerd.agent.call_counts import DELIVERED, CallCount, read_counts_since
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.runtime.ticks import poll_until
@@ -68,8 +69,7 @@ from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_calls import SYNC_WAIT_S
 from ledgerd.carrier.service.chain_runner import ChainRunner
 from ledgerd.carrier.service.recorded_calls import has_caught_up
-from ledgerd.intake.agent.call_counts import DELIVERED, CallCount, read_counts_since
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 
 CLOSING_WAIT_S: Final = 10.0
 """How long a statement waits for the comparison, which then continues in the background."""

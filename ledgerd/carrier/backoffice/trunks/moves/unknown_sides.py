@@ -15,10 +15,10 @@ from functools import cached_property
 from ledgerd.carrier.backoffice.trunks.moves.recorded_sides import CallKey, RecordedSide
 from ledgerd.carrier.mediation.duplicates.same_call import START_TOLERANCE_MS
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
-from ledgerd.intake.cdr.trunks.assigned import IMPORTED
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.matching import MatchedTrunks
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, leg_direction
+from ledgerd.cdr.trunks.assigned import IMPORTED
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.matching import MatchedTrunks
 
 
 class UnknownSides:

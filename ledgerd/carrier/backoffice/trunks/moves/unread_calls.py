@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import DELIVERED, CallCount
 from ledgerd.carrier.backoffice.trunks.moves.erased_calls import is_removal
 from ledgerd.carrier.backoffice.trunks.moves.recorded_sides import read_dropped
 from ledgerd.carrier.billing.findings import Finding
@@ -19,7 +20,6 @@ from ledgerd.carrier.mediation.routed_calls.table import KEEP_MS
 from ledgerd.carrier.mediation.router.trunk_changes import TrunkChange
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.agent.call_counts import DELIVERED, CallCount
 
 
 def find_unread(

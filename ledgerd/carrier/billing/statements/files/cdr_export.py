@@ -27,7 +27,7 @@ from ledgerd.carrier.billing.statements.account_log import AccountLog
 from ledgerd.carrier.billing.statements.account_views import iter_posted_calls
 from ledgerd.carrier.billing.statements.closed_files import read_closed_calls
 from ledgerd.carrier.billing.statements.files.chain_records import group_by_transaction, read_transactions
-from ledgerd.intake.vault.call_destinations import CALLS_MAX
+from ledgerd.records.vault.call_destinations import CALLS_MAX
 
 COLUMNS: Final = (
     "call_id", "caller", "called", "start_time", "answer_time", "duration_seconds", "destination_name", "charge",

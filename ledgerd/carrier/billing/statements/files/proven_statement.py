@@ -51,8 +51,8 @@ from ledgerd.carrier.billing.statements.issuer_keys import IssuerKeys
 from ledgerd.carrier.billing.statements.stamped_records import read_stamp, stamped_days, take_stamped
 from ledgerd.carrier.billing.statements.tables.statement_lines import format_csv
 from ledgerd.carrier.installation.own_chains import FORMER_SUFFIX
+from ledgerd.governance.governance import TransactionSubmitter
 from ledgerd.remote import Client
-from ledgerd.remote.governance import TransactionSubmitter
 
 _LINE_RECORDS: Final = 1_024
 _PIECE_BYTES: Final = 64 * _LINE_RECORDS

@@ -44,7 +44,7 @@ from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.node_requests import Request
 from ledgerd.client.nodes import base_url
-from ledgerd.intake.vault.reference_secrets import replace_private_file
+from ledgerd.records.vault.reference_secrets import replace_private_file
 from ledgerd.remote import Client
 
 RETRY_DELAY_MS: Final = 5 * MINUTE_MS

@@ -16,7 +16,7 @@ from ledgerd.carrier.mediation.duplicates.delivered_calls import DeliveredCalls
 from ledgerd.carrier.mediation.duplicates.erased_sides import ErasedSide
 from ledgerd.carrier.mediation.duplicates.sightings import Sighting
 from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 _decode: Final = msgspec.msgpack.Decoder(Sighting).decode
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 import sqlite3
 from typing import Final
 
-from ledgerd.intake.agent.call_counts import DELIVERED, OWN, CallCount, CountChanges, read_counts_since
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.agent.call_counts import DELIVERED, OWN, CallCount, CountChanges, read_counts_since
+from ledgerd.records.vault.vault import Vault
 
 _BEGINNING: Final = "beginning"
 """The outcome of the row whose ``changed_ms`` says since when the counts are complete."""

@@ -24,7 +24,7 @@ from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import replace_file
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.carrier.mediation.routed_calls.table_list import TABLES, Copy
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 COPIED_TABLES: Final = [table.name for table in TABLES if table.copy]
 BUSY_TABLES: Final = [table.name for table in TABLES if table.copy is Copy.IN_PARTS]

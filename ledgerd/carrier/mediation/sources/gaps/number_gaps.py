@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
-from ledgerd.intake.agent.inputs.file_summary import NumberRun, RecordNumbers
+from ledgerd.cdr.files.file_summary import NumberRun, RecordNumbers
 
 STEPS_MIN: Final = 10
 CONSECUTIVE_SHARE: Final = 0.8

@@ -17,7 +17,7 @@ from ledger.util.time_units import QUARTER_HOUR_MS
 from ledgerd.carrier.mediation.duplicates.same_call import EXPORT_DURATION_TOLERANCE_MS, NEAR_MS, START_TOLERANCE_MS
 from ledgerd.carrier.mediation.routed_calls.held_calls import REPEATED, RoutedCall, name_of_held
 from ledgerd.carrier.mediation.routed_calls.open_sides import KEPT_NAME_BYTES
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 _SPAN: Final = "SELECT (SELECT min(setup_ms) FROM expired_call), (SELECT max(setup_ms) FROM expired_call)"
 _SAME_CDR: Final = "DELETE FROM expired_call WHERE setup_ms = ? AND name = ?"

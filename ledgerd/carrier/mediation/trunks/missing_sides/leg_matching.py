@@ -26,7 +26,7 @@ from ledgerd.carrier.mediation.duplicates.same_call import (
     START_TOLERANCE_MS,
     ZONE_STEP_MS,
 )
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
+from ledgerd.cdr.platforms.leg_direction import INCOMING
 
 UNKNOWN: Final = 0
 """In place of the hash of a number."""

@@ -23,13 +23,13 @@ from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.trunks.missing_sides import unpaired_legs
 from ledgerd.carrier.mediation.trunks.missing_sides.leg_matching import UNKNOWN, SingleLeg
 from ledgerd.carrier.mediation.trunks.missing_sides.unpaired_legs import OPPOSITE, LegCount
-from ledgerd.intake.cdr.call_routes import CallRoute
-from ledgerd.intake.cdr.platforms.leg_direction import is_unbridged_leg, leg_direction
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.sensitive_calls import extent_of
-from ledgerd.intake.cdr.trunks.assigned import IMPORTED
-from ledgerd.intake.cdr.trunks.call_sides import CallSides, parse_cdr
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.leg_direction import is_unbridged_leg, leg_direction
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.assigned import IMPORTED
+from ledgerd.cdr.trunks.call_sides import CallSides, parse_cdr
+from ledgerd.records.partners.call_routes import CallRoute
+from ledgerd.records.sensitive_calls import extent_of
+from ledgerd.records.vault.vault import Vault
 
 ANYONE: Final = ""
 """In place of a partner: all CDRs of a direction, which may be the other side of a partner's call."""

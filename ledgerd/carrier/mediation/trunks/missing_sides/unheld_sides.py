@@ -17,8 +17,8 @@ from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.mediation.routed_calls.open_sides import PROBLEM_AT, OpenSideGroup
 from ledgerd.carrier.mediation.routed_calls.table import Route, RoutingTable
 from ledgerd.carrier.mediation.trunks.missing_sides.expired_calls import ExpiredCalls
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.records.vault.vault import Vault
 
 _CLOSEST: Final = """SELECT setup_ms, seconds, partner, call FROM unheld_side
     WHERE setup_ms BETWEEN :setup_ms - :apart_ms AND :setup_ms + :apart_ms AND abs(seconds - :seconds) <= :apart_s

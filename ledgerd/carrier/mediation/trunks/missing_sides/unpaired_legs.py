@@ -20,8 +20,8 @@ from ledgerd.carrier.mediation.trunks.missing_sides.leg_matching import (
     SingleLeg,
     find_unpaired,
 )
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.records.vault.vault import Vault
 
 LEGS_MAX: Final = 200_000
 """How many legs are compared at a time."""

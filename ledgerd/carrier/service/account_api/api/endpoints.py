@@ -48,7 +48,7 @@ from ledgerd.carrier.service.account_api.page_requests import (
     WebPageResponse,
 )
 from ledgerd.carrier.service.account_api.page_responses import ServiceMember, Session, Task
-from ledgerd.intake.cdr.trunks.trunk_lists import Assignment, PartnerTrunks
+from ledgerd.cdr.trunks.trunk_lists import Assignment, PartnerTrunks
 from ledgerd.node.api.chain.streamed_responses import EXPORT_TIMEOUT_S, write_with_timeout
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.rating.periods import parse_period_days

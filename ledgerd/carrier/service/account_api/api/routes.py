@@ -17,9 +17,9 @@ from ledgerd.carrier.settlement.agreements.rates import NoticeDetails
 from ledgerd.carrier.settlement.agreements.views import OfferDetails
 from ledgerd.carrier.settlement.disputes.claim_check import ClaimPreview
 from ledgerd.carrier.settlement.disputes.disputes import Dispute
-from ledgerd.intake.cdr.trunks.trunk_lists import PartnerTrunks, TrunkList
-from ledgerd.intake.vault.call_destinations import CallParties
+from ledgerd.cdr.trunks.trunk_lists import PartnerTrunks, TrunkList
 from ledgerd.node.api.parameters import INDEX, TX_ID
+from ledgerd.records.vault.call_destinations import CallParties
 
 _PERIODS: Final = (
     "A month (`2027-01`), day (`2027-01-04`), ISO week (`2027-W02`), half month (`2027-01-H1`) or range of days "

@@ -26,8 +26,8 @@ from ledgerd.carrier.mediation.router.recovery.erased_cdrs import ErasedCdrs
 from ledgerd.carrier.mediation.router.recovery.table_copies import TableCopies
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.upkeep.erasures.whole_carrier import ErasedCalls, RatedNumber
-from ledgerd.intake.vault.call_destinations import shown_digits
 from ledgerd.rating.schedule.rates import Tariff
+from ledgerd.records.vault.call_destinations import shown_digits
 
 SYNC_WAIT_S: Final = 10.0
 

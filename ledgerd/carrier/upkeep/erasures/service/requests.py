@@ -17,6 +17,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError, StoreError
+from ledgerd.agent.agent_service import AgentService
 from ledgerd.base.http.errors import Busy, NotFound
 from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.http.routes import Content, Parameter, Route
@@ -39,7 +40,6 @@ from ledgerd.carrier.upkeep.erasures.whole_carrier import (
     places_of,
 )
 from ledgerd.carrier.upkeep.standby.link import read_standby_link
-from ledgerd.intake.agent.agent_service import AgentService
 
 ROLES: Final = ("private", "settle")
 """An erasure reveals whether a number has calls, and may delete calls before they are billed."""

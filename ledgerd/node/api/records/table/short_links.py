@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from consensus.rows import read_block, read_final_id
 from ledger.errors import StoreDamaged
 from ledgerd.base.schemas.records import FoundRecord
-from ledgerd.intake.cdr.account_tags import ACCOUNT_TAG_BYTES
 from ledgerd.node.api.records.columns import BLOCK_BITS, ENUMERATIONS
 from ledgerd.node.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.node.api.records.filters import Condition
 from ledgerd.node.api.records.table.connections import Session
 from ledgerd.node.core.monitoring.lean_records import decode_record, decode_transaction
+from ledgerd.records.partners.account_tags import ACCOUNT_TAG_BYTES
 
 SHORTENED_COLUMNS: Final = f"* REPLACE (left(link, {2 * ACCOUNT_TAG_BYTES}) AS link)"
 _AS_IN_PARQUET: Final = ", ".join(f"{name}::VARCHAR AS {name}" for name in ENUMERATIONS)

@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.node.calls.alarms import Alarm
+from ledgerd.call_verification.alarms import Alarm
 from tests.integration.carrier.assurance.alarms.alarms_kit import BRITAIN, FRANCE, SOMALIA, Alarmed
 from tests.integration.service.mail_kit import SmtpServer, webhook
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 
 def test_each_alarm_is_sent_once_by_every_channel_despite_a_restart(tmp_path, monkeypatch):

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from ledgerd.intake.agent.inputs.followed_file import FileFollower
-from ledgerd.intake.agent.inputs.source_states import list_former_sources
+from ledgerd.agent.sources.followed_file import FileFollower
+from ledgerd.agent.sources.source_states import list_former_sources
 from tests.integration.carrier.backoffice.imports.sources_kit import carrier, list_sources, review
 from tests.integration.legs.kit import amounts_of, make_calls
 from tests.integration.service.whole_way_kit import RefusedError, until

@@ -11,8 +11,8 @@ from tests.integration.carrier.billing.statements.test_one_figure import Bookkee
 from tests.integration.legs.kit import DAY, Call, deck, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
+from tests.kits.waiting import WAIT_S
 from tests.ledgerd.carrier.billing.statements.files.test_balance_pdf import text_of
-from tests.waiting import WAIT_S
 
 CHECKS = "/v1/chains/gamma-own/invoice-checks"
 LAST_DAY = DAY.replace(day=1) - timedelta(1)

@@ -14,7 +14,7 @@ from ledgerd.base.runtime.keyfile import write_key
 from ledgerd.carrier.installation.directory import ChainKeys
 from tests.integration.service.billing_model import Call
 from tests.integration.service.whole_way_kit import INTERVALS, PARAMETERS, Service, until
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 DAYS = [datetime.now(UTC).date() - timedelta(ago) for ago in range(9, 2, -1)]
 PATH = "/chains/beta-own/v1/settlement"

@@ -19,7 +19,7 @@ from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.billing.statements.sorted_numbers import SortedNumbers
 from ledgerd.carrier.installation.own_chains import account_folders
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 from tests.integration.legs.kit import ADDRESSES, DAY, Carrier, amounts_of, deck, make_calls, upload
 from tests.integration.service.virtual_kit import virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError, until

@@ -13,8 +13,8 @@ from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
 from tests.integration.legs.kit import ADDRESSES, REAL_DAY, PresentCarrier, amounts_of, make_calls
 from tests.integration.service.whole_way_kit import until, until_equal
-from tests.service_kit import serving
-from tests.waiting import WAIT_S
+from tests.kits.service_kit import serving
+from tests.kits.waiting import WAIT_S
 
 JOB = "/v1/books/closing-job"
 DAYS = [REAL_DAY - timedelta(age) for age in reversed(range(8))]

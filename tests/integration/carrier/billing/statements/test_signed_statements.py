@@ -33,8 +33,8 @@ from tests.integration.carrier.billing.statements import forgeries, kit
 from tests.integration.carrier.billing.statements.authority import openssl, running_authority
 from tests.integration.carrier.billing.statements.forgeries import rows_of, signed, unzip
 from tests.integration.service.whole_way_kit import RefusedError, until
+from tests.kits.waiting import WAIT_S, wait_until
 from tests.ledgerd.carrier.billing.statements.files.test_balance_pdf import text_of
-from tests.waiting import WAIT_S, wait_until
 
 SECOND = f"/statements/beta/{kit.DAYS[1]}"
 

@@ -8,13 +8,13 @@ from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
 
+from ledgerd.agent.building.settings_copies import deserialize_settings, serialize_settings
+from ledgerd.agent.spool.frames import Frame
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.legs import worker_legs
 from ledgerd.carrier.mediation.router.router import Router
 from ledgerd.carrier.mediation.workers.plan_runner import PlanRunner
-from ledgerd.intake.agent.building.settings_copies import deserialize_settings, serialize_settings
-from ledgerd.intake.agent.spool.frames import Frame
-from ledgerd.intake.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.base import FoundDocument
 from tests.integration.legs.kit import CENTS_A_MINUTE, DAY, Carrier, amounts_of, deck, make_calls
 from tests.integration.legs.test_legs import read_rows
 from tests.integration.service.virtual_kit import virtual_carrier

@@ -12,11 +12,11 @@ from harness.reference_carrier.model import Model
 from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
 
-from tests.carrier_kit import make_carrier
 from tests.integration.carrier.mediation.workers.test_workers import LAST_DAY, TODAY, broker, pytestmark  # noqa: F401
 from tests.integration.operations.snapshot_kit import ctl
 from tests.integration.service.whole_way_kit import RefusedError, until, until_equal
-from tests.service_kit import serving
+from tests.kits.carrier_kit import make_carrier
+from tests.kits.service_kit import serving
 
 ONE_WATT = '[energy]\ndevice_class = "none"\ngrid_zone = "GB"\nserver_mw = 1000\npue_milli = 1000\n'
 SHAPE = Shape(today=TODAY, partners=6, with_ledgerd=0, days=4, prefixes=400, us_rows=60)

@@ -25,14 +25,14 @@ from harness.warm_start import start_program
 from msgspec.structs import replace
 
 from ledger.errors import PeerError
+from ledgerd.agent.building.settings_copies import deserialize_settings
+from ledgerd.agent.sources.kafka_topic import parse_topic_settings
 from ledgerd.carrier.assurance.reconciliation.service.checks.topics import find_missing_messages
 from ledgerd.carrier.installation.directory import ChainKeys
 from ledgerd.carrier.mediation.workers.connection import ask_service
 from ledgerd.carrier.mediation.workers.enrolment import read_service_link
 from ledgerd.carrier.mediation.workers.messages import Heartbeat, News, OffsetReport, ScheduleRequest, StoredOffsets
 from ledgerd.carrier.mediation.workers.shared_topic import SharedTopic
-from ledgerd.intake.agent.building.settings_copies import deserialize_settings
-from ledgerd.intake.agent.inputs.kafka_topic import parse_topic_settings
 from ledgerd.setup.free_ports import free_ports
 from tests.integration.carrier.upkeep.standby.kit import ServiceWithStandby, ledgerctl_output
 from tests.integration.documented_commands import blocks_of
@@ -45,9 +45,9 @@ from tests.integration.service.whole_way_kit import (
     until,
     until_equal,
 )
+from tests.kits.waiting import WAIT_S
 from tests.ledgerd.carrier.mediation.router.test_router import Installation
 from tests.virtual.dates import PRESENT
-from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker()), pytest.mark.xdist_group("workers")]
 TODAY = PRESENT.date()

@@ -9,7 +9,6 @@ import pytest
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.carrier.upkeep.leaving.lost_quorum import closers_needed
 from ledgerd.rating.periods import format_day
-from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.carrier.settling_kit import (
     ADDRESSES,
     SUBSCRIBERS,
@@ -23,7 +22,8 @@ from tests.integration.carrier.settling_kit import (
     owed_by_alpha,
 )
 from tests.integration.documented_commands import blocks_of, logical_lines
-from tests.service_kit import kamailio_cdr
+from tests.kits.carrier_kit import make_carrier, make_chain
+from tests.kits.service_kit import kamailio_cdr
 
 pytestmark = pytest.mark.xdist_group("carriers")
 AGREED, AGREED_LATER, OPEN = range(TODAY - 5, TODAY - 2)

@@ -11,6 +11,7 @@ import pytest
 
 from ledger.errors import PeerError
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
+from ledgerd.backup.books_gap import read_books_gap
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.legs.call_database import open_read_only
 from ledgerd.carrier.installation.directory import Carrier
@@ -18,10 +19,9 @@ from ledgerd.carrier.upkeep.standby.connection import PrimaryUnreachable, ask_pr
 from ledgerd.carrier.upkeep.standby.follower import try_update
 from ledgerd.carrier.upkeep.standby.link import CODE_PREFIX, invite_standby, parse_standby_code, read_primary_link
 from ledgerd.doctor.standby_findings import examine_standby
-from ledgerd.node.backup.books_gap import read_books_gap
-from tests.carrier_kit import make_carrier
 from tests.integration.carrier.upkeep.standby.kit import ServiceWithStandby, ledgerctl_output
 from tests.integration.service.whole_way_kit import RefusedError, speed_up, until
+from tests.kits.carrier_kit import make_carrier
 
 
 @pytest.fixture

@@ -7,12 +7,12 @@ from contextlib import asynccontextmanager
 
 from ledger.number_entries import NumberRangeEntry, WarnedPrefix, WarningReason, WarningsEntry
 from ledger.state.state import EMPTY_STATE
+from ledgerd.call_verification.messages import CallMessage, NumberQuestion, NumberQuestions
+from ledgerd.call_verification.number_status import NumberStatus
+from ledgerd.call_verification.numbering import Numbering
+from ledgerd.call_verification.question_batches import NO_OBJECTION, OnAnswer
+from ledgerd.call_verification.service.call_verification import CallVerification
 from ledgerd.node.api.calls.call_endpoints import CallEndpoints
-from ledgerd.node.calls.messages import CallMessage, NumberQuestion, NumberQuestions
-from ledgerd.node.calls.number_status import NumberStatus
-from ledgerd.node.calls.numbering import Numbering
-from ledgerd.node.calls.question_batches import NO_OBJECTION, OnAnswer
-from ledgerd.node.calls.service.call_verification import CallVerification
 from ledgerd.node.service.call_process import CallServer
 
 ALFA, BRAVO, CHARLIE, NOBODY = "+442071838750", "+4930901820", "+33142685300", "+390667891"

@@ -17,20 +17,20 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from ledger.number_entries import WarnedPrefix, WarningReason, WarningsEntry
 from ledger.state.state import EMPTY_STATE
+from ledgerd.call_verification.alarms import KINDS, NOT_ARRIVED
+from ledgerd.call_verification.announcements import LIFETIME_MS
+from ledgerd.call_verification.messages import CallAnnouncement, CallArrival, Verdict
+from ledgerd.call_verification.numbering import Numbering
+from ledgerd.call_verification.passports import IdentitySigner, Passport, parse_passports
+from ledgerd.call_verification.registrations import UserLocation
+from ledgerd.call_verification.sent_calls import ARRIVAL_MS, REPEAT_MS
+from ledgerd.call_verification.service import call_verification as desk_module
+from ledgerd.call_verification.service import pending_verdicts, proxy_monitor, user_subscriptions
+from ledgerd.call_verification.service.call_verification import CallVerification
+from ledgerd.call_verification.service.pending_verdicts import RETRY_DELAY_MS_MAX
+from ledgerd.call_verification.service.stir_service import StirService
+from ledgerd.call_verification.service.user_subscriptions import UserSubscriptions
 from ledgerd.node.api.calls.call_endpoints import CallEndpoints
-from ledgerd.node.calls.alarms import KINDS, NOT_ARRIVED
-from ledgerd.node.calls.announcements import LIFETIME_MS
-from ledgerd.node.calls.messages import CallAnnouncement, CallArrival, Verdict
-from ledgerd.node.calls.numbering import Numbering
-from ledgerd.node.calls.passports import IdentitySigner, Passport, parse_passports
-from ledgerd.node.calls.registrations import UserLocation
-from ledgerd.node.calls.sent_calls import ARRIVAL_MS, REPEAT_MS
-from ledgerd.node.calls.service import call_verification as desk_module
-from ledgerd.node.calls.service import pending_verdicts, proxy_monitor, user_subscriptions
-from ledgerd.node.calls.service.call_verification import CallVerification
-from ledgerd.node.calls.service.pending_verdicts import RETRY_DELAY_MS_MAX
-from ledgerd.node.calls.service.stir_service import StirService
-from ledgerd.node.calls.service.user_subscriptions import UserSubscriptions
 from tests.integration.api_node import ApiNode
 from tests.integration.node.api.api_kit import AUTH, OWNER, PRIVATE, PRIVATE_KEPT, SUBMIT_KEPT, Api, serving
 from tests.integration.node.api.calls.calls_kit import (
@@ -44,7 +44,7 @@ from tests.integration.node.api.calls.calls_kit import (
     serving_calls,
 )
 from tests.integration.openapi_check import check_answer
-from tests.waiting import until
+from tests.kits.waiting import until
 
 WARNING = {"about": "caller", "member_id": "bravo", "prefix": "44", "reason": "forged", "until_ms": 1 << 50}
 

@@ -18,7 +18,7 @@ from ledger.genesis import GenesisMember, MemberKey
 from ledgerd.base.runtime.keyfile import write_key
 from ledgerd.cli.ctl import numbers
 from ledgerd.cli.ledgerctl import app as ledgerctl
-from ledgerd.remote import governance
+from ledgerd.governance import governance
 from tests.integration.api_node import KEY, MEMBER, STRANGER, ApiNode, make_genesis
 from tests.integration.node.api.api_kit import AUTH, Api, serving
 

@@ -18,7 +18,7 @@ from ledgerd.node.api.calls import routing
 from tests.integration.api_node import KEY, MEMBER
 from tests.integration.node.api.api_kit import AUTH, Api
 from tests.integration.node.api.calls.test_numbers_api import Say, api, say
-from tests.waiting import until
+from tests.kits.waiting import until
 
 __all__ = ["api", "say"]
 

@@ -14,10 +14,10 @@ from ledger.errors import InvalidProof
 from ledgerd.audit.light.client import LightClient
 from ledgerd.audit.light.follow import Follower
 from ledgerd.audit.proofs.final_block import ProofReader
+from ledgerd.governance.governance import wait_for_last_votes
 from ledgerd.node.api.app import make_app
 from ledgerd.node.api.context import ApiParts
 from ledgerd.remote import ApiFault, Client
-from ledgerd.remote.governance import wait_for_last_votes
 from ledgerd.remote.light_source import ApiSource
 from tests.integration.node.api.chain.kit import ChainNode
 from tests.integration.openapi_check import check_answer

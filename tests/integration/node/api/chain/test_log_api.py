@@ -51,11 +51,11 @@ from ledgerd.remote.light_source import ApiSource
 from ledgerd.remote.witness import WitnessClient, WitnessRefused, cosign_newest_note
 from tests.integration.node.api.chain.kit import ChainNode
 from tests.integration.openapi_check import check_answer
+from tests.kits.waiting import until
 from tests.ledger.ledger_samples import consistency_of
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, make_raw
 from tests.ledgerd.audit.transparency_log.kit import root_by_tiles, tiles_of
 from tests.ledgerd.cli.verify.kit import commands_of
-from tests.waiting import until
 
 TOKEN, KEPT = new_token("witness", ["submit"])
 WITNESS_NAME = "witness.example/w1"

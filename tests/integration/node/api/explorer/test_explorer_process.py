@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.browser.kit import DevNode, running_node
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 def figures(node: DevNode) -> Any:

@@ -17,7 +17,7 @@ from ledgerd.base.runtime.keyfile import write_key
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from tests.integration.api_node import KEY, STRANGER, make_genesis
 from tests.integration.node.api.api_kit import SUBMIT, Api
-from tests.waiting import WAIT_S
+from tests.kits.waiting import WAIT_S
 
 OTHER = "carrier-b"
 

@@ -18,7 +18,7 @@ from typer.testing import CliRunner
 import ledgerd
 from ledger.util.time_units import DAY_MS
 from ledgerd.cli import ledgerctl
-from ledgerd.levels.tally import date_of
+from ledgerd.governance.levels.tally import date_of
 from ledgerd.node.api.levels import causes
 from tests.integration.api_node import MEMBER, NOW_MS, ApiNode
 from tests.integration.node.api.api_kit import AUTH, OWNER, PRIVATE, Api, call_record, serving

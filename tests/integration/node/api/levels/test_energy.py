@@ -12,8 +12,8 @@ import pdfplumber
 import pytest
 
 from ledger.genesis import genesis_to_json
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.config.energy_options import energy_in_country, parse_energy_profile
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.setup.config.energy_options import energy_in_country, parse_energy_profile
 from tests.integration.api_node import MEMBER, NOW_MS, SECRET, ApiNode
 from tests.integration.node.api.api_kit import OWNER, call_record, serving
 from tests.integration.node.api.governance.kit import OTHER, adopt, governed_genesis, voters

@@ -28,17 +28,17 @@ from ledger.transaction import make_transaction
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.audit.chain.month_blocks import month_span_ms
 from ledgerd.cli.verify.verify import app as ledger_verify
-from ledgerd.levels import level_history
-from ledgerd.levels.report_file import read_report_file, sign_report
-from ledgerd.levels.tally import month_of
+from ledgerd.governance.levels import level_history
+from ledgerd.governance.levels.report_file import read_report_file, sign_report
+from ledgerd.governance.levels.tally import month_of
+from ledgerd.governance.service_level import make_level
 from ledgerd.node.api.levels import counting_job, stored_tally
 from ledgerd.node.api.levels.counting_job import COUNTING_JOB, CountingJob
-from ledgerd.remote.service_level import make_level
 from tests.integration.api_node import KEY, MEMBER, NOW_MS, STRANGER, ApiNode
 from tests.integration.node.api.api_kit import Api, call_record, serving
 from tests.integration.node.api.governance.kit import OTHER, Voter, adopt, governed_genesis, voters
 from tests.ledgerd.audit.chains import make_record
-from tests.ledgerd.levels import model
+from tests.ledgerd.governance.levels import model
 
 MONTH = month_of(NOW_MS // DAY_MS)
 END_MS = month_span_ms(MONTH)[1]

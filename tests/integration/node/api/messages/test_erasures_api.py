@@ -14,17 +14,17 @@ from ledger.readable_json import to_readable
 from ledger.state.erasures import ERASURE_PREFIX, REQUEST, ErasureNote, ErasureNotes, make_erasure_note
 from ledger.storage.store import WriteBatch
 from ledger.transaction import Kind, make_transaction, tx_id_of
+from ledgerd.agent.delivery.erasure_reporter import ErasureReporter
+from ledgerd.agent.delivery.node_client import NodeClient
+from ledgerd.agent.delivery.node_selection import NodeSelector
+from ledgerd.agent.delivery.outbox import Signer
 from ledgerd.base.runtime.clock import LedgerClock
 from ledgerd.cli.agent.vault_verify import VerificationResult, compare_erasures
 from ledgerd.cli.ledgerctl import app as ledgerctl
-from ledgerd.intake.agent.delivery.erasure_reporter import ErasureReporter
-from ledgerd.intake.agent.delivery.node_client import NodeClient
-from ledgerd.intake.agent.delivery.node_selection import NodeSelector
-from ledgerd.intake.agent.delivery.outbox import Signer
-from ledgerd.intake.vault.erasure_reports import ErasureTransaction
+from ledgerd.records.vault.erasure_reports import ErasureTransaction
 from tests.integration.api_node import KEY, MEMBER, NOW_MS, ApiNode
 from tests.integration.node.api.api_kit import AUTH, Api, serving
-from tests.ledgerd.intake.vault.erasure_kit import ANNA, Keeper
+from tests.ledgerd.records.vault.erasure_kit import ANNA, Keeper
 
 ASKED = make_erasure_note(REQUEST, ("2026-03", "2026-03"), 3, NOW_MS)
 KEPT = make_erasure_note("18 months", ("2025-04", "2025-04"), 812_345, NOW_MS)

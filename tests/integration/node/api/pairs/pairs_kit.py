@@ -11,8 +11,8 @@ from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.cli import ledgerctl
-from ledgerd.levels.tally import date_of
-from tests.waiting import wait_until
+from ledgerd.governance.levels.tally import date_of
+from tests.kits.waiting import wait_until
 
 KAMAILIO = "/v1/ingest/kamailio"
 START_MS = (now_ms() // HOUR_MS - 2) * HOUR_MS + 10 * MINUTE_MS

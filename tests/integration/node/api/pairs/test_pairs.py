@@ -30,8 +30,8 @@ from tests.integration.node.api.pairs.pairs_kit import (
     record_example_calls,
     wait_for_setup,
 )
-from tests.unpacking import install_release
-from tests.waiting import wait_until
+from tests.kits.unpacking import install_release
+from tests.kits.waiting import wait_until
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

@@ -11,12 +11,12 @@ from typer.testing import CliRunner, Result
 from ledger.errors import LedgerError
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.cli import ledgerctl
-from ledgerd.intake.config.options import Address, NodeConfig
 from ledgerd.node.api.records import agent_vault_search
 from ledgerd.node.programs.ledgerd import running_node
+from ledgerd.setup.config.options import Address, NodeConfig
 from ledgerd.setup.development import make_development_chain
-from tests.integration.intake.agent.agent_kit import TOKEN, agent_on, cdr, configure
-from tests.waiting import until
+from tests.integration.agent.agent_kit import TOKEN, agent_on, cdr, configure
+from tests.kits.waiting import until
 
 HERE = Address("127.0.0.1", 0)
 NUMBER = "+442071838750"

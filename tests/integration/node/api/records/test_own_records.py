@@ -17,8 +17,8 @@ from ledgerd.cli.ctl import own_calls
 from ledgerd.node.api.records import private_search as module
 from tests.integration.api_node import NOW_MS
 from tests.integration.node.api.api_kit import AUTH, OWNER, PRIVATE, serving, with_private
-from tests.ledgerd.intake.vault.kit import forget_marks
-from tests.ledgerd.intake.vault.old_rows.kit import store_rows
+from tests.ledgerd.records.vault.kit import forget_marks
+from tests.ledgerd.records.vault.old_rows.kit import store_rows
 
 DAY_MS = 86_400_000
 CALLER, OTHER = "+442071838750", "+442071838751"

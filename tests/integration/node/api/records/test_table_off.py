@@ -3,7 +3,7 @@
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.intake.config.options import load_config
+from ledgerd.setup.config.options import load_config
 from tests.integration.node.api.api_kit import document, serving
 
 

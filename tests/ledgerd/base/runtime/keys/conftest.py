@@ -1,2 +1,2 @@
-from tests.passphrase_kit import phrases  # noqa: F401
-from tests.token_kit import faulty_module, faulty_token, token  # noqa: F401
+from tests.kits.passphrase_kit import phrases  # noqa: F401
+from tests.kits.token_kit import faulty_module, faulty_token, token  # noqa: F401

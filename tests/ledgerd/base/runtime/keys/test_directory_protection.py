@@ -13,8 +13,8 @@ from ledgerd.base.runtime.keyfile import read_key, read_private_file, read_secre
 from ledgerd.base.runtime.keys import directory_protection, passphrases
 from ledgerd.base.runtime.keys.passphrases import PassphraseError, PassphraseRequired
 from ledgerd.setup.cluster import make_cluster
-from tests.passphrase_kit import contents_of, find_secrets, raw_secrets
-from tests.project_files import ROOT
+from tests.kits.passphrase_kit import contents_of, find_secrets, raw_secrets
+from tests.kits.project_files import ROOT
 
 KEY_NAMES = ("node.pem", "submit.pem", "secret")
 

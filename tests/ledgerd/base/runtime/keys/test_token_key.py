@@ -11,16 +11,16 @@ import pytest
 
 from ledger.crypto import is_valid_signature
 from ledger.errors import ConfigError, SignerUnavailable
+from ledgerd.agent.delivery.outbox import NO_DOCUMENT, Outbox, Signer
+from ledgerd.agent.direct_records import DirectRecord, DirectRecorder
 from ledgerd.base.runtime.keyfile import key_for_process, key_from_process, read_key
 from ledgerd.base.runtime.keys import token_key
 from ledgerd.base.runtime.keys.token_metrics import TokenMetrics
 from ledgerd.base.runtime.keys.token_uri import parse_token_uri
-from ledgerd.intake.agent.delivery.outbox import NO_DOCUMENT, Outbox, Signer
-from ledgerd.intake.agent.direct_records import DirectRecord, DirectRecorder
-from ledgerd.intake.vault.vault import Vault, VaultEntry
+from ledgerd.records.vault.vault import Vault, VaultEntry
 from tests.integration.api_node import make_genesis
-from tests.token_kit import needs_softhsm
-from tests.waiting import until
+from tests.kits.token_kit import needs_softhsm
+from tests.kits.waiting import until
 
 DIGEST = sha256(b"message").digest()
 

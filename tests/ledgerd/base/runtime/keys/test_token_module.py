@@ -13,8 +13,8 @@ from ledger.errors import ConfigError, SignerUnavailable
 from ledgerd.base.runtime.keys import token_key
 from ledgerd.base.runtime.keys.token_uri import parse_token_uri
 from ledgerd.cli import ledgerctl
-from tests.token_kit import needs_softhsm
-from tests.waiting import until, wait_until
+from tests.kits.token_kit import needs_softhsm
+from tests.kits.waiting import until, wait_until
 
 pytestmark = needs_softhsm
 DIGEST = bytes(range(32))

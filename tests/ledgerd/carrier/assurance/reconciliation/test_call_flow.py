@@ -3,12 +3,12 @@
 import pytest
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import DELIVERED, RECEIVED, CallCount
 from ledgerd.carrier.assurance.reconciliation.call_flow import CallFlow, balance_calls
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.mediation.routed_calls.table import ALWAYS, Destination, RoutingTable
 from ledgerd.carrier.mediation.router.dead_calls import DeadCall
 from ledgerd.carrier.service.chain_calls import ChainCalls
-from ledgerd.intake.agent.call_counts import DELIVERED, RECEIVED, CallCount
 
 DAY = 20_800
 TRUNKS = {"beta": {"address": ["192.0.2.20"]}}

@@ -12,7 +12,7 @@ from ledgerd.carrier.billing.finding_kinds import KINDS
 from ledgerd.carrier.billing.findings import Advice, Finding
 from ledgerd.carrier.billing.statements.missing_calls import find_missing_calls
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size
-from tests.project_files import ROOT
+from tests.kits.project_files import ROOT
 
 WORDINGS = json.loads(Path(__file__).with_name("wordings.json").read_text())
 """By kind and case, the texts for three calls with beta."""

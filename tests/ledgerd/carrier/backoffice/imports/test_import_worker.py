@@ -6,17 +6,17 @@ from random import Random
 
 import pytest
 
+from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.dead_letters.causes import cause_of
 from ledgerd.carrier.backoffice.imports.import_messages import Batch, ImportJob, ImportRequest, NewTrunks
 from ledgerd.carrier.backoffice.imports.import_worker import run_job
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.recorded_cdrs import CdrRecovery
 from ledgerd.carrier.mediation.router.sorter import CallSorter
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
-from ledgerd.intake.agent.dead_letters.causes import cause_of
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
 
 FIXTURES = Path(__file__).parents[3] / "fixtures"
 SORTER = CallSorter(Adapters().by_kind, None, JoinTimeouts())

@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 from ledgerd.carrier.backoffice.partners.own_rates import OwnRates
 from ledgerd.cli import ledgerctl
 from ledgerd.rating.schedule.rates import Tariff
-from tests.carrier_kit import make_carrier
+from tests.kits.carrier_kit import make_carrier
 
 
 @pytest.mark.slow

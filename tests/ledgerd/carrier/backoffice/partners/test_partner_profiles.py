@@ -8,8 +8,8 @@ from ledger.errors import ConfigError
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.carrier.backoffice.partners.partner_profiles import PartnerProfile
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
+from ledgerd.carrier.upgrades.steps import convert_directory
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.upgrades.steps import convert_directory
 
 
 @pytest.fixture

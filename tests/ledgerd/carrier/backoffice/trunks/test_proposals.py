@@ -12,8 +12,8 @@ from ledgerd.carrier.backoffice.trunks.samples import CallDescriber
 from ledgerd.carrier.mediation.routed_calls.quotes import without_rates
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.router.router import Router, RouterSettings
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.sensitive_calls import SensitiveCallDetector
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.records.sensitive_calls import SensitiveCallDetector
 
 
 @pytest.mark.slow

@@ -29,13 +29,13 @@ from ledgerd.carrier.billing.accounts.alerts import (
 )
 from ledgerd.carrier.billing.accounts.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.carrier.billing.sums.overview import DailyDifference
-from ledgerd.intake.config.options import Address
+from ledgerd.setup.config.options import Address
 from ledgerd.setup.free_ports import free_ports
+from tests.kits.manual import read_metrics_page
+from tests.kits.metric_kit import families_of, faults_of
+from tests.kits.waiting import wait_until
 from tests.ledgerd.carrier.settlement.live_days import Carrier, follow
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
-from tests.manual import read_metrics_page
-from tests.metric_kit import families_of, faults_of
-from tests.waiting import wait_until
 
 NOON_MS = MIDNIGHT_MS + DAY_MS // 2
 SECRET = "hooks/T0KEN?key=secret"

@@ -17,7 +17,7 @@ from ledgerd.carrier.billing.accounts.alert_texts import without_numbers
 from ledgerd.carrier.billing.accounts.alerts import AlertSender, read_webhook
 from ledgerd.carrier.billing.accounts.webhook_formats import FORMATS, detect_format
 from ledgerd.carrier.settlement.jobs.dispute_alerts import DisputeAlert
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 WORDS = (
     "<!channel> @all @here <users/all> <@U123> <https://evil.example|your bank> [bank](https://evil.example) "

@@ -8,7 +8,7 @@ import pytest
 from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.carrier.billing.accounts import webhook_queue
 from ledgerd.carrier.billing.accounts.webhook_queue import WaitingAlert, WebhookQueue
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 
 class Chat:

@@ -18,7 +18,7 @@ from ledgerd.carrier.billing.books.monthly_fees import end_fee
 from ledgerd.carrier.billing.books.positions import describe_payment, list_on_account
 from ledgerd.carrier.billing.books.records import AccountNames
 from ledgerd.carrier.billing.books.views import OnAccount
-from ledgerd.upgrades.from_1_3.json_books import convert_books
+from ledgerd.carrier.upgrades.from_1_3.json_books import convert_books
 from tests.ledgerd.carrier.billing.books.kit import Books
 
 RELEASED = Path(__file__).with_name("release_1_2_0")

@@ -5,12 +5,12 @@ from contextlib import closing
 import msgspec
 import pytest
 
+from ledgerd.agent.delivery.outbox import Outbox, SignedTransaction
 from ledgerd.carrier.billing.legs.batches import LeftOut, LegBatch, PendingBatches
 from ledgerd.carrier.billing.legs.leg import Leg
 from ledgerd.carrier.billing.legs.leg_facts import LegFacts
 from ledgerd.carrier.upkeep.erasures.routed_trunks import erase_routed_trunks
-from ledgerd.intake.agent.delivery.outbox import Outbox, SignedTransaction
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 LEG = Leg(
     partner="beta",

@@ -6,7 +6,7 @@ from ledger.cdr import Leg
 from ledgerd.carrier.billing.legs.call_quality import CallQuality, DayQuality, read_call_quality
 from ledgerd.carrier.billing.legs.partner_records import mos_of
 from tests.ledgerd.carrier.settlement.live_days import Carrier
-from tests.ledgerd.intake.cdr.captures.impaired_calls import Script, Way, record_of
+from tests.ledgerd.cdr.captures.impaired_calls import Script, Way, record_of
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
 
 SCALE = "measured,cq,narrowband"

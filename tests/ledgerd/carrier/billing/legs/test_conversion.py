@@ -9,7 +9,7 @@ from ledger.errors import StoreError
 from ledgerd.carrier.billing.legs import leg_table
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, open_read_only
 from ledgerd.carrier.billing.legs.database_schema import VIEWS
-from ledgerd.upgrades.settlement_database import convert_database
+from ledgerd.carrier.upgrades.settlement_database import convert_database
 
 CALLS = """
     INSERT INTO book.settled BY NAME SELECT 'beta' AS partner, 'matched' AS outcome, 'incoming' AS direction,

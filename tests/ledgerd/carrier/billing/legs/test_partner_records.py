@@ -19,7 +19,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.carrier.billing.legs.partner_records import RecordsToMatchReader, RecordToMatch
 from tests.ledger.stream_samples import good_stream
-from tests.ledgerd.intake.agent.agent_kit import GENESIS, NOW_MS
+from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS
 
 DAY = NOW_MS // DAY_MS
 KEY = PrivateKey.from_seed(b"records of pairs")

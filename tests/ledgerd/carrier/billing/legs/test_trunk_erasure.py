@@ -9,7 +9,7 @@ from pathlib import Path
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, CallDatabase
 from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
 from ledgerd.carrier.billing.legs.trunk_erasure import erase_trunks
-from ledgerd.intake.cdr.mentions import MentionFinder
+from ledgerd.cdr.mentions import MentionFinder
 
 TRUNK, OTHER = "PJSIP/442079460777-*", "PJSIP/442079460100-*"
 

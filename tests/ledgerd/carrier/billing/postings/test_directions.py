@@ -22,9 +22,9 @@ from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Gap, Payment
 from ledgerd.carrier.billing.statements.account_views import read_account, review_statement
 from ledgerd.carrier.billing.sums.account_calls import read_gaps
 from ledgerd.carrier.mediation.routed_calls.table import ChainReferences
-from ledgerd.intake.cdr.partner_references import PartnerReferences, parse_partners
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.rating.periods import parse_period_days
+from ledgerd.records.partners.partner_references import PartnerReferences, parse_partners
 from tests.ledgerd.carrier.billing.postings.steps import correct, send, settle, sync
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carrier, Carriers, Cdr, at, deck
 

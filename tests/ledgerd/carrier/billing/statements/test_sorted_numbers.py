@@ -10,10 +10,10 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.billing.statements.hourly_parts import pack, unpack
 from ledgerd.carrier.billing.statements.sorted_numbers import SortedNumbers
 from ledgerd.carrier.upkeep.erasures.routed_trunks import erase_routed_trunks
-from ledgerd.intake.cdr.call_routes import CallRoute, encode_routes
-from ledgerd.intake.vault.key_files import month_of
-from ledgerd.intake.vault.vault import RecordPosition, RoutedRecords, Vault
-from tests.ledgerd.intake.vault.vault_kit import CALLEE, DECEMBER_MS, NOVEMBER_MS, SECRET, entry, forget, key
+from ledgerd.records.partners.call_routes import CallRoute, encode_routes
+from ledgerd.records.vault.key_files import month_of
+from ledgerd.records.vault.vault import RecordPosition, RoutedRecords, Vault
+from tests.ledgerd.records.vault.vault_kit import CALLEE, DECEMBER_MS, NOVEMBER_MS, SECRET, entry, forget, key
 
 RECORDS = [
     SimpleNamespace(partner="beta", record_key=key(number), place=f"ab/{number}", recorded_ms=NOVEMBER_MS)

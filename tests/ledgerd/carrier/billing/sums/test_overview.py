@@ -21,11 +21,11 @@ from ledgerd.carrier.billing.sums.overview import (
     read_partner_differences,
     read_top_differences,
 )
+from ledgerd.carrier.upgrades.settlement_database import convert_database
 from ledgerd.rating.periods import period_of
-from ledgerd.upgrades.settlement_database import convert_database
 from tests.ledgerd.carrier.settlement.live_days import WAIT_MS, Carrier, follow
+from tests.ledgerd.carrier.upgrades.database_of_format_2 import SCHEMA
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, make_day
-from tests.ledgerd.upgrades.database_of_format_2 import SCHEMA
 
 TODAY = MIDNIGHT_MS // DAY_MS
 DAYS = (TODAY - 1, TODAY + 1)

@@ -14,9 +14,9 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.carrier.mediation.duplicates.fingerprints import make_fingerprints
 from ledgerd.carrier.mediation.duplicates.same_call import IDENTICAL_ROWS
 from ledgerd.carrier.mediation.routed_calls.fingerprint import NUMBER_SLOT_BITS
-from ledgerd.intake.agent.inputs.document_reader import read_documents
-from ledgerd.intake.cdr.platforms.base import DocumentKind
-from ledgerd.intake.cdr.platforms.mapping.adapter import preset_adapter
+from ledgerd.cdr.files.document_reader import read_documents
+from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.cdr.platforms.mapping.adapter import preset_adapter
 from tests.ledgerd.carrier.mediation.router.sources_kit import ADDRESSES, NOON_MS, Call, Carrier, sides_of
 
 pytestmark = pytest.mark.usefixtures("fixed_date")

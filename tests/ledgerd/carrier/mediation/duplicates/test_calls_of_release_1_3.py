@@ -8,8 +8,8 @@ import time
 import pytest
 from harness.earlier_releases import python_of
 
+from tests.kits.unpacking import install_release
 from tests.ledgerd.carrier.mediation.router.sources_kit import ADDRESSES, Call, Carrier, sides_of
-from tests.unpacking import install_release
 
 pytestmark = pytest.mark.usefixtures("fixed_date")
 ROUTE = """

@@ -10,15 +10,15 @@ from harness.reference_carrier.partners import REGION, Shape, make_partners
 from harness.reference_carrier.traffic import Traffic
 
 from ledger.cdr import Leg, Observer
+from ledgerd.agent.building.transit_calls import split_transit_call
 from ledgerd.carrier.mediation.routed_calls.examination import ReadCall, judge_calls
 from ledgerd.carrier.mediation.routed_calls.quotes import without_rates
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.agent.building.transit_calls import split_transit_call
-from ledgerd.intake.cdr.platforms.parsed_calls import OutgoingSide, SourceCall, SourceQuality, SourceQualityReading
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.cdr.trunks.call_numbers import NumberReader
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.platforms.parsed_calls import OutgoingSide, SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.trunks.call_numbers import NumberReader
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 
 
 @pytest.mark.slow

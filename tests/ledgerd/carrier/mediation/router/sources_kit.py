@@ -9,19 +9,19 @@ from math import ceil
 from typing import NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.agent.dead_letters.causes import cause_of
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, letters_file
+from ledgerd.agent.spool.frames import detach_slip
 from ledgerd.base.runtime.clock import now_ms, parse_time_ms
 from ledgerd.carrier.backoffice.imports.rejected_calls import RejectedCallsAction, apply_action, list_rejected
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.mapping.adapter import export_adapter
+from ledgerd.cdr.trunks.assigned import IMPORTED
 from ledgerd.file_checks.exports.export_file import ExportFile
 from ledgerd.file_checks.exports.worker import to_documents
 from ledgerd.file_checks.verdict.choices import Choices
-from ledgerd.intake.agent.dead_letters.causes import cause_of
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, letters_file
-from ledgerd.intake.agent.spool.frames import detach_slip
-from ledgerd.intake.cdr.call_routes import decode_slip, talk_seconds
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.platforms.mapping.adapter import export_adapter
-from ledgerd.intake.cdr.trunks.assigned import IMPORTED
+from ledgerd.records.partners.call_routes import decode_slip, talk_seconds
 from tests.ledgerd.carrier.mediation.router.test_router import Installation
 
 ADDRESSES = {"ash": "192.0.2.10", "birch": "192.0.2.20", "dune": "192.0.2.40", "elm": "192.0.2.50", "alpha": "10.0.0.1"}

@@ -5,15 +5,15 @@ from collections import defaultdict
 
 import pytest
 
+from ledgerd.agent.building.channel_history import ChannelHistory, CountedRows
+from ledgerd.agent.spool.frames import detach_slip
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
-from ledgerd.intake.agent.building.channel_history import ChannelHistory, CountedRows
-from ledgerd.intake.agent.inputs.document_reader import read_documents
-from ledgerd.intake.agent.spool.frames import detach_slip
-from ledgerd.intake.cdr.call_routes import decode_slip
-from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.cdr.files.document_reader import read_documents
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.records.partners.call_routes import decode_slip
 from tests.ledgerd.carrier.mediation.router.test_router import Installation
-from tests.ledgerd.intake.cdr.channels.kit import OFFICE, OUTSIDE, POSITIONS, SCENARIOS, rows_by_hang_up
+from tests.ledgerd.cdr.channels.kit import OFFICE, OUTSIDE, POSITIONS, SCENARIOS, rows_by_hang_up
 
 SOURCES = {
     "adapter": ({}, "asterisk"),

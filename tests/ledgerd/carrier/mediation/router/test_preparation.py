@@ -8,21 +8,21 @@ import msgspec
 import pytest
 
 from ledger.cdr import read_records
+from ledgerd.agent.building.build_results import BuiltRecord
+from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.building.record_builder import BuilderCopy, BuilderSettings, genesis_rules
+from ledgerd.agent.building.settings_copies import deserialize_settings, serialize_settings
+from ledgerd.agent.spool.frames import Frame, detach_slip
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.mediation.routed_calls.table import ALWAYS, Destination, RoutingTable
 from ledgerd.carrier.mediation.workers.plan_runner import PlanRunner
-from ledgerd.intake.agent.building.build_results import BuiltRecord
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
-from ledgerd.intake.agent.building.record_builder import BuilderCopy, BuilderSettings, genesis_rules
-from ledgerd.intake.agent.building.settings_copies import deserialize_settings, serialize_settings
-from ledgerd.intake.agent.spool.frames import Frame, detach_slip
-from ledgerd.intake.cdr.builder import CarrierProfile
-from ledgerd.intake.cdr.platforms.base import DocumentKind, FoundDocument
-from ledgerd.intake.cdr.platforms.mapping.mapping_file import preset_names
-from ledgerd.intake.cdr.platforms.registry import Adapters
-from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
+from ledgerd.cdr.platforms.base import DocumentKind, FoundDocument
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.records.builder import CarrierProfile
+from ledgerd.records.sensitive_calls import parse_sensitive
+from tests.ledgerd.agent.agent_kit import GENESIS
 from tests.ledgerd.carrier.mediation.router.test_router import ADDRESSES, PARTNERS, Installation, cdr
-from tests.ledgerd.intake.agent.agent_kit import GENESIS
 
 KAMAILIO = int(DocumentKind.KAMAILIO)
 HELPLINE = "+448001111"

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
+from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
+from ledgerd.agent.building.pending_documents import PendingDocument
 from ledgerd.carrier.mediation.router.recorded_cdrs import CdrRecovery
 from ledgerd.carrier.mediation.router.sorter import CallSorter
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
-from ledgerd.intake.agent.building.pending_documents import PendingDocument
-from ledgerd.intake.agent.inputs.document_reader import read_documents
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
-from ledgerd.intake.cdr.platforms.parsed_calls import merge_key
-from ledgerd.intake.cdr.platforms.registry import Adapters
+from ledgerd.cdr.files.document_reader import read_documents
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.parsed_calls import merge_key
+from ledgerd.cdr.platforms.registry import Adapters
 
 FIXTURES = Path(__file__).parents[3] / "fixtures"
 ADAPTERS = Adapters()

@@ -12,21 +12,21 @@ from typer.testing import CliRunner
 
 from ledger.errors import StoreError, StoreFull
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.spool.frames import detach_slip
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.mediation.routed_calls.held_calls import STATES
 from ledgerd.carrier.mediation.routed_calls.table import ALWAYS, Destination, RoutingTable
 from ledgerd.carrier.mediation.router.router import Router, RouterSettings
 from ledgerd.carrier.mediation.trunks import seen_trunks
+from ledgerd.carrier.upgrades.from_1_4.router_tables import convert_tables
+from ledgerd.cdr.files.document_reader import read_documents
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.trunks.assigned import Trunk, table_of
 from ledgerd.cli import ledgerctl
-from ledgerd.intake.agent.building.call_assembly import JoinTimeouts
-from ledgerd.intake.agent.inputs.document_reader import read_documents
-from ledgerd.intake.agent.spool.frames import detach_slip
-from ledgerd.intake.cdr.platforms.base import FoundDocument
-from ledgerd.intake.cdr.sensitive_calls import parse_sensitive
-from ledgerd.intake.cdr.trunks.assigned import Trunk, table_of
-from ledgerd.upgrades.from_1_4.router_tables import convert_tables
-from tests.service_kit import kamailio_cdr
-from tests.waiting import until
+from ledgerd.records.sensitive_calls import parse_sensitive
+from tests.kits.service_kit import kamailio_cdr
+from tests.kits.waiting import until
 
 ADDRESSES = {"beta": "192.0.2.1", "gamma": "192.0.2.2", "delta": "192.0.2.3", "alpha": "10.0.0.1", "": "198.51.100.9"}
 FIXTURES = Path(__file__).parents[3] / "fixtures"

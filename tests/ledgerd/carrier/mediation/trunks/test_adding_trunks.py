@@ -3,9 +3,9 @@
 from unittest.mock import Mock
 
 from ledgerd.carrier.mediation.trunks.trunks_file import declare_trunk, read_declared_trunks, read_trunks, write_trunks
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
-from tests.carrier_kit import make_carrier
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from tests.kits.carrier_kit import make_carrier
 
 ASSIGNED = "[partners.beta]\naddress  =  ['192.0.2.1'] # London\n"
 DECLARED = "\n# Suppliers\n[trunks.out]\npartner = 'beta'\ndirection = 'outgoing'\naddress = '192.0.2.2' # Paris"

@@ -3,9 +3,9 @@
 import shlex
 
 from ledgerd.carrier.mediation.trunks.trunks_file import read_declared_trunks
-from tests.carrier_kit import make_carrier
 from tests.integration.documented_commands import blocks_of
 from tests.integration.operations.snapshot_kit import ctl, succeed
+from tests.kits.carrier_kit import make_carrier
 
 
 def describe(carrier):

@@ -7,11 +7,11 @@ import pytest
 from ledger.util.time_units import DAY_MS
 from ledgerd.carrier.mediation.routed_calls.held_calls import RoutedCall
 from ledgerd.carrier.mediation.trunks.seen_trunks import SeenCdr, SeenTrunks
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration, rules_of_declaration
-from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline
-from ledgerd.intake.cdr.trunks.past_use import find_most_use
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.trunks.assigned import Trunk
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration, rules_of_declaration
+from ledgerd.cdr.trunks.overlaps import TrunkOutline
+from ledgerd.cdr.trunks.past_use import find_most_use
+from ledgerd.records.vault.vault import Vault
 
 
 @pytest.fixture

@@ -1,9 +1,9 @@
 """A trunk that comes back stops closings, unless a command has brought it back."""
 
+from ledgerd.backup.books_gap import read_books_gap
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.carrier.mediation.trunks.trunks_file import check_for_older_trunks, write_trunks
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.node.backup.books_gap import read_books_gap
+from ledgerd.cdr.trunks.assigned import Trunk
 
 TRUNK = [Trunk("address", "192.0.2.1")]
 

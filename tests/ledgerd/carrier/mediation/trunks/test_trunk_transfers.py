@@ -9,10 +9,10 @@ from ledger.errors import ConfigError
 from ledgerd.base.runtime.clock import parse_time_ms
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.carrier.mediation.trunks.trunks_file import read_declared_trunks, read_trunks, transfer_trunk
-from ledgerd.intake.cdr.trunks.assigned import table_of
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.transfers import Transfer
-from tests.carrier_kit import make_carrier
+from ledgerd.cdr.trunks.assigned import table_of
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.transfers import Transfer
+from tests.kits.carrier_kit import make_carrier
 
 TRUNKS = """# Customers
 [partners.beta]

@@ -12,7 +12,7 @@ from ledgerd.carrier.mediation.workers.enrolment import (
     remove_worker,
     write_service_link,
 )
-from tests.carrier_kit import make_carrier
+from tests.kits.carrier_kit import make_carrier
 
 
 @pytest.fixture

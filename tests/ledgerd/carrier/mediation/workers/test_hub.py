@@ -1,11 +1,11 @@
 """A closing sees every message that the topic had when it began."""
 
+from ledgerd.agent.sources.kafka_topic import parse_topic_settings
+from ledgerd.agent.sources.source_states import read_state
+from ledgerd.base.kafka.partition_states import PartitionState
 from ledgerd.carrier.mediation.workers.hub import WorkerHub
 from ledgerd.carrier.mediation.workers.messages import OffsetReport
-from ledgerd.intake.agent.inputs.kafka_topic import parse_topic_settings
-from ledgerd.intake.agent.inputs.source_states import read_state
-from ledgerd.intake.kafka.partition_states import PartitionState
-from tests.carrier_kit import make_carrier
+from tests.kits.carrier_kit import make_carrier
 from tests.ledgerd.carrier.mediation.router.test_router import Installation
 
 

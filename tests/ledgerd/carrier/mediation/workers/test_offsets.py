@@ -10,15 +10,15 @@ from unittest.mock import Mock
 import pytest
 
 from ledger.errors import StoreError
+from ledgerd.agent.sources import kafka_topic
+from ledgerd.agent.sources.kafka_topic import KafkaTopicReader, TopicSettings
+from ledgerd.base.kafka.partition_states import PartitionState
 from ledgerd.carrier.installation.reconciliation import TopicProgress
 from ledgerd.carrier.mediation.workers.former_watches import follow_rename, read_former_gaps
 from ledgerd.carrier.mediation.workers.messages import OffsetReport
 from ledgerd.carrier.mediation.workers.offsets import ReportedOffsets, SpoolOffsets
-from ledgerd.intake.agent.inputs import kafka_topic
-from ledgerd.intake.agent.inputs.kafka_topic import KafkaTopicReader, TopicSettings
-from ledgerd.intake.kafka.partition_states import PartitionState
-from tests.ledgerd.intake.agent.inputs.test_kafka_topic import ADDRESS, KAMAILIO, Disk, cdr, read_all
-from tests.ledgerd.intake.kafka.stand_in import Cluster
+from tests.ledgerd.agent.sources.test_kafka_topic import ADDRESS, KAMAILIO, Disk, cdr, read_all
+from tests.ledgerd.base.kafka.stand_in import Cluster
 
 SETTINGS = TopicSettings("cdrs", "kamailio", ADDRESS, "group")
 

@@ -18,9 +18,9 @@ from ledgerd.carrier.service.account_api.database_socket import (
     request_database,
     serve_socket,
 )
+from tests.kits.waiting import wait_until
 from tests.ledgerd.carrier.settlement.live_days import follow
 from tests.ledgerd.rating.days import make_day
-from tests.waiting import wait_until
 
 
 def test_silent_client_does_not_block_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

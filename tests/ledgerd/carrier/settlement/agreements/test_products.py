@@ -10,7 +10,7 @@ from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.settlement.agreements.proposal import draft_offer, send_offer
 from ledgerd.carrier.settlement.agreements.rates import describe_notice, draft_notice, send_notice
 from ledgerd.carrier.settlement.agreements.views import describe_offer, export_deck
-from ledgerd.intake.cdr.call_routes import CallRoute, encode_routes
+from ledgerd.records.partners.call_routes import CallRoute, encode_routes
 from tests.ledgerd.carrier.billing.postings.steps import review
 from tests.ledgerd.carrier.settlement.carriers_kit import Cdr, at
 

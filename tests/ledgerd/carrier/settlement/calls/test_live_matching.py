@@ -23,9 +23,9 @@ from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.legs.rereading import start_rereading
 from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms, ReportedPrice, TermsChange
 from ledgerd.carrier.settlement.calls.live_matching import LiveMatcher
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.sensitive_calls import round_times
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.rating.decks.price_conditions import HOURS
+from ledgerd.records.sensitive_calls import round_times
 from tests.ledgerd.carrier.settlement.live_days import WAIT_MS, Carrier, follow, token
 from tests.ledgerd.rating.days import DAY_MS, MIDNIGHT_MS, Call, amount_of, make_day
 

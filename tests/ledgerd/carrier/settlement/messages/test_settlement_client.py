@@ -19,8 +19,8 @@ from ledgerd.carrier.billing.formats.price_lists import ConditionalPriceRow, Pri
 from ledgerd.carrier.settlement.messages.agreement_terms import Rounding, Terms
 from ledgerd.carrier.settlement.messages.encrypted_messages import decrypt_message, recover_message_key
 from ledgerd.carrier.settlement.messages.settlement_client import SettlementClient
+from ledgerd.governance.governance import TransactionProgress, TransactionSubmitter
 from ledgerd.remote import ApiFault
-from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
 
 CHAIN_ID = b"\x11" * 32
 BOX = PrivateKey.from_seed(b"mailbox bora")

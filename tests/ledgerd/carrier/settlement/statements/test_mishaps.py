@@ -8,7 +8,7 @@ from ledger.errors import LedgerError
 from ledgerd.carrier.billing.corrections.corrections import RecordChange
 from ledgerd.carrier.billing.statements.refusals import Obstructed
 from ledgerd.carrier.settlement.statements.statement_messages import signed_step
-from ledgerd.remote.governance import TransactionProgress
+from ledgerd.governance.governance import TransactionProgress
 from tests.ledgerd.carrier.billing.postings.steps import (
     account,
     adjustments,

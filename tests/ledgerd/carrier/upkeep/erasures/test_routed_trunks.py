@@ -7,11 +7,11 @@ import pytest
 
 from ledgerd.carrier.upkeep.erasures import routed_trunks
 from ledgerd.carrier.upkeep.erasures.routed_trunks import erase_routed_trunks, find_routed_trunks
-from ledgerd.intake.cdr.call_routes import CallRoute, decode_routes, encode_routes
-from ledgerd.intake.cdr.mentions import MentionFinder
-from ledgerd.intake.vault.vault import Vault, VaultEntry
-from tests.ledgerd.intake.vault.old_rows.kit import store_rows
-from tests.ledgerd.intake.vault.vault_kit import CALLER, NOVEMBER_MS, SECRET, key
+from ledgerd.cdr.mentions import MentionFinder
+from ledgerd.records.partners.call_routes import CallRoute, decode_routes, encode_routes
+from ledgerd.records.vault.vault import Vault, VaultEntry
+from tests.ledgerd.records.vault.old_rows.kit import store_rows
+from tests.ledgerd.records.vault.vault_kit import CALLER, NOVEMBER_MS, SECRET, key
 
 NAMED = (CallRoute("beta", trunk=CALLER, post_dial_ms=700),)
 ERASED = (CallRoute("beta", trunk="", post_dial_ms=700),)

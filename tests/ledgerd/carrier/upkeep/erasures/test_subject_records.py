@@ -5,12 +5,12 @@ from contextlib import closing
 import pytest
 
 from ledger.commitment import make_private_part
+from ledgerd.agent.dead_letters.erasure import PartyTarget
 from ledgerd.carrier.upkeep.erasures.stored_cdrs import StoredCdrs
 from ledgerd.carrier.upkeep.erasures.subject_records import SubjectRecords
 from ledgerd.carrier.upkeep.erasures.verification import verify_erasures
-from ledgerd.intake.agent.dead_letters.erasure import PartyTarget
-from ledgerd.intake.config.options import load_agent_config
-from ledgerd.intake.vault.vault import Vault, VaultEntry
+from ledgerd.records.vault.vault import Vault, VaultEntry
+from ledgerd.setup.config.options import load_agent_config
 
 NOW_MS = 1_795_231_128_494
 ANNA, BEN = "+442079460777", "+12025550123"

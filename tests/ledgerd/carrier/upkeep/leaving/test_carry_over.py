@@ -21,13 +21,13 @@ from ledgerd.carrier.billing.statements.statements import send_statement
 from ledgerd.carrier.settlement.disputes.notes import answer_note
 from ledgerd.carrier.settlement.history.note_history import read_notes
 from ledgerd.carrier.settlement.statements.approval import agree_to_statement
+from ledgerd.carrier.upgrades.settlement_database import convert_database
 from ledgerd.carrier.upkeep.leaving import carry_over, final_account
 from ledgerd.carrier.upkeep.leaving.carry_over import AccountTransfer
 from ledgerd.carrier.upkeep.leaving.unfinal_records import indexed_records
 from ledgerd.client.submission import SubmitResult
-from ledgerd.intake.vault.private_parts import PrivateView
-from ledgerd.remote.governance import TransactionProgress
-from ledgerd.upgrades.settlement_database import convert_database
+from ledgerd.governance.governance import TransactionProgress
+from ledgerd.records.vault.private_parts import PrivateView
 from tests.ledgerd.carrier.settlement import carriers_kit
 from tests.ledgerd.carrier.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 

@@ -26,10 +26,10 @@ from ledgerd.carrier.upkeep.standby.changes import (
 from ledgerd.carrier.upkeep.standby.file_changes import FileOpener
 from ledgerd.carrier.upkeep.standby.large_databases import LargeDatabases
 from ledgerd.carrier.upkeep.standby.snapshot import Update, stream_snapshot
-from ledgerd.intake.vault.vault import Vault
-from ledgerd.intake.vault.vault_files import PAGE_BYTES
-from tests.ledgerd.intake.vault.segments.kit import PARTIES, proven_fields, store
-from tests.ledgerd.intake.vault.vault_kit import SECRET, entry, forget, key, private_part
+from ledgerd.records.vault.vault import Vault
+from ledgerd.records.vault.vault_files import PAGE_BYTES
+from tests.ledgerd.records.vault.segments.kit import PARTIES, proven_fields, store
+from tests.ledgerd.records.vault.vault_kit import SECRET, entry, forget, key, private_part
 
 DATA = "chains/a/data"
 
@@ -98,7 +98,7 @@ def test_copy_follows_any_changes_although_updates_are_interrupted(pair, seed):
 
 @pytest.mark.slow
 def test_only_the_written_parts_of_vault_and_segment_are_read(pair, vault, monkeypatch):
-    monkeypatch.setattr("ledgerd.intake.vault.vault_files.CHECKPOINT_BYTES", 1 << 20)
+    monkeypatch.setattr("ledgerd.records.vault.vault_files.CHECKPOINT_BYTES", 1 << 20)
     (segment := pair.home / DATA / "1.seg").write_bytes(bytes(100 * BLOCK_BYTES))
     pair.update()
     for first in range(0, 20_000, 2_000):
@@ -132,7 +132,7 @@ def test_only_the_written_pages_of_a_vault_are_sent(pair, vault):
 
 
 def test_an_erasure_removes_the_old_keys_and_segments_from_the_copy(pair, vault, monkeypatch):
-    monkeypatch.setattr("ledgerd.intake.vault.segments.writer.SEGMENT_RECORDS", 20)
+    monkeypatch.setattr("ledgerd.records.vault.segments.writer.SEGMENT_RECORDS", 20)
     commitments, copy = store(vault, range(50)), pair.copy / DATA / "vault"
     pair.update()
     traces = [line[41:73] for line in (copy / "keys-2026-11.jsonl").read_bytes().splitlines()]

@@ -25,7 +25,7 @@ from ledgerd.carrier.upkeep.standby.file_changes import FileOpener
 from ledgerd.carrier.upkeep.standby.link import PrimaryLink, StandbyRequest, read_primary_link, write_link
 from ledgerd.carrier.upkeep.standby.snapshot import Update, oldest_database_ms, stream_snapshot
 from ledgerd.doctor.standby_findings import examine_standby
-from tests.waiting import wait_until
+from tests.kits.waiting import wait_until
 
 DATABASE = "chains/a/settlement/calls.duckdb"
 

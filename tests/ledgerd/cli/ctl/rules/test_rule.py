@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.rules.written_rule_compiler import parse_rule
-from ledgerd.remote.rule_words import rule_text
+from ledgerd.governance.rule_words import rule_text
 
 GUIDE = (Path(__file__).parents[5] / "docs" / "operate" / "members.md").read_text(encoding="utf-8")
 

@@ -17,10 +17,10 @@ from ledger.state.decision import Decision, KeySignature, decision_id_of, withdr
 from ledger.state_entries import RuleEffect, WrittenRule
 from ledgerd.cli.common.options import read_token
 from ledgerd.cli.ctl.rules.upgrade import _decision_lines, _version_lines
+from ledgerd.governance.decision_text import describe_changes
+from ledgerd.governance.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
 from ledgerd.node.simulator.sim_chain import SimChain, govern_key
 from ledgerd.remote.api_client import ApiFault
-from ledgerd.remote.decision_text import describe_changes
-from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
 
 WORLD = SimChain(4)
 DAY_MS = 86_400_000

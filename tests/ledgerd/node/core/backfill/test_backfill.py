@@ -22,11 +22,12 @@ from ledger.storage.rebuilt_rows import begin_rebuild, replace_rows
 from ledger.storage.store import KeySpace, MemoryStore, WriteBatch, space_range
 from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS
-from ledgerd.node.backup.backup import restore_single_backup, write_backup
-from ledgerd.node.backup.backup_file import BackupReader
+from ledgerd.backup.backup import restore_single_backup, write_backup
+from ledgerd.backup.backup_file import BackupReader
 from ledgerd.node.core.backfill.goal import has_dropped_history
 from ledgerd.node.core.backfill.progress import backfill_status
 from p2p.messages import Bodies, Headers, Transactions
+from tests.kits.waiting import until
 from tests.ledgerd.audit.chains import SLOT_MS, Cluster, fill, govern, make_genesis, make_raw
 from tests.ledgerd.audit.reference.agreed_world import agreed_cluster
 from tests.ledgerd.node.core.backfill.kit import (
@@ -39,7 +40,6 @@ from tests.ledgerd.node.core.backfill.kit import (
     use_small_groups,
 )
 from tests.p2p.snapshot_kit import GENESIS, governed
-from tests.waiting import until
 
 
 @pytest.fixture(autouse=True)

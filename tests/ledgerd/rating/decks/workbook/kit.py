@@ -12,7 +12,7 @@ import xlsxwriter
 
 from ledger.errors import LedgerError
 from ledger.util.time_units import DAY_MS
-from ledgerd.intake.cdr.possible_callers import checked_caller_prefix
+from ledgerd.cdr.possible_callers import checked_caller_prefix
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.price_conditions import condition_name_sql
 from ledgerd.rating.decks.price_list import load_price_list

@@ -25,8 +25,8 @@ from ledgerd.carrier.billing.sums.account_calls import units_sql
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.mediation.routed_calls.quotes import Quote
+from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.file_checks.verdict.profiles import DeckQuestion
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING
 from ledgerd.rating.decks.workbook.origin_conditions import INVALID_CALLER_RATE
 from ledgerd.rating.schedule.rates import Rate, Tariff
 from ledgerd.rating.schedule.tariff_rates import TariffRates, in_batches

@@ -9,6 +9,8 @@ from functools import cached_property
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.agent.call_counts import read_received_by_day
+from ledgerd.agent.sources.source_states import SourceState, read_state
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.assurance.reconciliation.service.balance import Balance, read_balance
 from ledgerd.carrier.backoffice.imports.import_progress import format_file_id
@@ -22,8 +24,6 @@ from ledgerd.carrier.mediation.workers.hub import TopicCheck
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_calls import PASSING_MS
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.agent.call_counts import read_received_by_day
-from ledgerd.intake.agent.inputs.source_states import SourceState, read_state
 from ledgerd.rating.periods import Days
 
 STARTING_MS: Final = 10_000

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, QUARTER_HOUR_MS
+from ledgerd.agent.sources.watched_files import FolderSettings, FollowedFileSettings, parse_file_watch_settings
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.backoffice.imports.checks.charge_figures import describe_figures, value_differences
@@ -34,9 +35,8 @@ from ledgerd.carrier.mediation.sources.doubts import StoredAccount
 from ledgerd.carrier.mediation.sources.dropped_copies import DroppedGroup
 from ledgerd.carrier.mediation.sources.file_log import FailedFile, ImportRun, without_numbers
 from ledgerd.carrier.mediation.sources.source_counts import HourCount, source_name
-from ledgerd.intake.agent.inputs.file_summary import CallDoubt, DoubtSubject
-from ledgerd.intake.agent.inputs.watched_files import FolderSettings, FollowedFileSettings, parse_file_watch_settings
-from ledgerd.intake.cdr.rows.export_ids import FILE_BITS
+from ledgerd.cdr.files.file_summary import CallDoubt, DoubtSubject
+from ledgerd.cdr.rows.export_ids import FILE_BITS
 
 _FILE_TEXTS: Final[dict[Problem, str]] = {
     "failed": "{files} in the watched folder '{watch}' could not be read to the end. Each file is in failed/, beside "

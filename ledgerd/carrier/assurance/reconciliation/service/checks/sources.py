@@ -13,12 +13,12 @@ from pathlib import Path
 
 from ledger.storage.durable_files import disk_errors
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.sources.downtime import RecurringDowntime
+from ledgerd.agent.sources.source_gaps import SourceGap, SourceGaps
+from ledgerd.agent.sources.source_states import SourceState, confirm_removal, list_former_sources
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import STARTING_MS, Facts
 from ledgerd.carrier.billing.findings import Advice, Finding, Question, question_id
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size
-from ledgerd.intake.agent.inputs.downtime import RecurringDowntime
-from ledgerd.intake.agent.inputs.source_gaps import SourceGap, SourceGaps
-from ledgerd.intake.agent.inputs.source_states import SourceState, confirm_removal, list_former_sources
 
 
 async def find_unread_watches(facts: Facts) -> AsyncIterator[Finding]:

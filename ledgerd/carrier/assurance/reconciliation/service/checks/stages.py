@@ -9,6 +9,12 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator
 
 from ledger.util.time_units import DAY_MS
+from ledgerd.agent.call_counts import (
+    ERASED,
+    ERASED_LETTER,
+    ERASED_UNDATED,
+    read_counts_since,
+)
 from ledgerd.base.runtime.spool_gap import read_gap
 from ledgerd.carrier.assurance.reconciliation.call_flow import (
     find_expired,
@@ -26,13 +32,7 @@ from ledgerd.carrier.mediation.routed_calls.table import KEEP_MS
 from ledgerd.carrier.mediation.router.dead_calls import calls_of
 from ledgerd.carrier.mediation.router.step_size import READ_DOCUMENTS
 from ledgerd.carrier.mediation.router.unjoined_calls import earliest_ms
-from ledgerd.intake.agent.call_counts import (
-    ERASED,
-    ERASED_LETTER,
-    ERASED_UNDATED,
-    read_counts_since,
-)
-from ledgerd.intake.cdr.platforms.parsed_calls import PARTIAL, SourceCall
+from ledgerd.cdr.platforms.parsed_calls import PARTIAL, SourceCall
 
 
 def find_unjoined_calls(facts: Facts) -> Iterator[Finding]:

@@ -11,7 +11,7 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.billing.findings import Advice, Finding
 from ledgerd.carrier.installation.reconciliation import ItemKind, Size, TopicProgress
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 
 
 async def find_unread_messages(facts: Facts) -> AsyncIterator[Finding]:

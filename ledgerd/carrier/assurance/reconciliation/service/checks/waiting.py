@@ -12,13 +12,13 @@ from functools import partial
 from pathlib import Path
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.billing.findings import Advice, Finding, Question, format_minute, question_id
 from ledgerd.carrier.mediation.router.dead_calls import DeadCall
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, QueueEvent
-from ledgerd.intake.cdr.platforms.questions import LOST_CALL, QUESTIONS
+from ledgerd.cdr.platforms.questions import LOST_CALL, QUESTIONS
 
 LOST_CALL_MS_MAX = 4 * HOUR_MS
 """How long before the restart a lost call may have been set up."""

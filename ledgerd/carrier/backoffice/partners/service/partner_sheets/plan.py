@@ -46,10 +46,10 @@ from ledgerd.carrier.installation.contacts import Contact, parse_recipients, rea
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.own_chains import account_folders
 from ledgerd.carrier.mediation.trunks.trunks_file import declare_trunks, find_invalid_trunks, read_declared_trunks
-from ledgerd.intake.cdr.platforms.leg_direction import OUTGOING
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.intake.cdr.trunks.transfers import unused_name
-from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
+from ledgerd.cdr.platforms.leg_direction import OUTGOING
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.transfers import unused_name
+from ledgerd.cdr.trunks.trunk_lists import SeenTrunk
 from ledgerd.rating.decks.increments import CallRounding, parse_rounding_option
 from ledgerd.rating.periods import Cycle, format_day
 

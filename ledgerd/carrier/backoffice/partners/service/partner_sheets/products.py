@@ -18,7 +18,7 @@ from ledgerd.carrier.billing.journal.own_schedule import OwnSchedule
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.own_chains import account_folders
 from ledgerd.carrier.mediation.trunks.trunks_file import read_declared_trunks
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
 from ledgerd.rating.schedule.rates import Tariff
 
 SIMILARITY_MIN: Final = 0.75

@@ -20,7 +20,7 @@ from ledgerd.carrier.service.account_api.page_requests import UPLOAD_BYTES_MAX, 
 from ledgerd.carrier.service.account_api.page_signing import uploaded_file
 from ledgerd.carrier.service.carrier_service import SERVICE, CarrierService
 from ledgerd.carrier.service.json_requests import as_invalid_input
-from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
+from ledgerd.cdr.trunks.trunk_lists import SeenTrunk
 
 _EXAMPLE_FILE: Final = {"name": "partners.csv", "data": "UGFydG5lcixDdXJyZW5jeQpkZWx0YSxFVVIK"}
 

@@ -24,9 +24,9 @@ from ledgerd.carrier.billing.statements.files.balance_pdf import normalize_name_
 from ledgerd.carrier.billing.terms.entered_terms import parse_billing_zone, parse_day
 from ledgerd.carrier.billing.terms.proposed_terms import ProposedTerms
 from ledgerd.carrier.installation.contacts import parse_recipients
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direction
-from ledgerd.intake.cdr.trunks.declarations import PORT_MAX, TrunkDeclaration
-from ledgerd.intake.cdr.trunks.number_formats import normalize_format
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING, Direction
+from ledgerd.cdr.trunks.declarations import PORT_MAX, TrunkDeclaration
+from ledgerd.cdr.trunks.number_formats import normalize_format
 from ledgerd.rating.decks.increments import parse_rounding_option
 from ledgerd.rating.decks.zone_names import find_zone
 from ledgerd.rating.periods import format_day

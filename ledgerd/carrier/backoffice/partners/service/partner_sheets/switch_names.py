@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from ledger.errors import ConfigError
 from ledger.texts import Setting
-from ledgerd.intake.cdr.platforms.leg_direction import INCOMING, OUTGOING
-from ledgerd.intake.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration
-from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
+from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
+from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD, TrunkDeclaration
+from ledgerd.cdr.trunks.trunk_lists import SeenTrunk
 
 
 def trunks_by_name(trunk: TrunkDeclaration, name: str, seen: Sequence[SeenTrunk]) -> list[TrunkDeclaration]:

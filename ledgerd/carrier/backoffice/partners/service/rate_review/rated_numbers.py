@@ -12,7 +12,7 @@ import msgspec
 from ledger.errors import StoreError
 from ledgerd.carrier.billing.legs.ported_calls import CallsInDoubt, read_calls_in_doubt
 from ledgerd.carrier.service.chain_runner import ChainRunner
-from ledgerd.intake.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.rating.decks.deck_choices import RateBy
 from ledgerd.rating.schedule.store import Schedule
 

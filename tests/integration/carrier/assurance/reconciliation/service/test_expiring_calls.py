@@ -8,9 +8,9 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.doctor.findings import Level
 from ledgerd.doctor.service_findings import examine_service
-from tests.carrier_kit import FAST, make_carrier, make_chain
-from tests.service_kit import kamailio_cdr, serving
-from tests.waiting import WAIT_S
+from tests.kits.carrier_kit import FAST, make_carrier, make_chain
+from tests.kits.service_kit import kamailio_cdr, serving
+from tests.kits.waiting import WAIT_S
 
 
 def test_metrics_and_doctor_count_from_the_end_of_each_waiting_call(tmp_path):

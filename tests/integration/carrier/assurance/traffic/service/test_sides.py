@@ -12,7 +12,7 @@ from ledgerd.carrier.billing.legs.leg_facts import FACT_TYPES
 from ledgerd.carrier.billing.legs.leg_table import VIEWS as LEG_VIEWS
 from tests.integration.carrier.backoffice.trunks.transit_kit import DAY, NOON, OWN, PARTNERS, cdr, transit_carrier
 from tests.integration.service.whole_way_kit import RefusedError
-from tests.ledgerd.intake.cdr.platforms.quality.relayed_calls import relayed_cdr
+from tests.ledgerd.cdr.platforms.quality.relayed_calls import relayed_cdr
 
 ADDRESSES = {name: f"10.0.1.{number}" for number, name in enumerate((*PARTNERS, OWN), 1)}
 

@@ -15,6 +15,7 @@ import pytest
 from msgspec.structs import replace
 from typer.testing import CliRunner
 
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.keyfile import read_secret
 from ledgerd.carrier.billing.legs.transit_margin import transit_key_of
@@ -24,11 +25,10 @@ from ledgerd.carrier.mediation.routed_calls.held_calls import HeldCalls
 from ledgerd.carrier.mediation.trunks.seen_trunks import SeenTrunks
 from ledgerd.carrier.mediation.trunks.trunks_file import write_trunks
 from ledgerd.carrier.service.account_api.database_socket import open_database
+from ledgerd.cdr.trunks.assigned import Trunk
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.verify import verify
-from ledgerd.intake.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
-from ledgerd.intake.cdr.trunks.assigned import Trunk
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 from tests.integration.service.billing_model import Agreement, Call
 from tests.integration.service.whole_way_kit import PARAMETERS, RefusedError, TwoServices, until, until_equal
 

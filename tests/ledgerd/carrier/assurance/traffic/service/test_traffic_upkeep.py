@@ -12,8 +12,8 @@ from ledgerd.carrier.assurance.detectors.history import Period
 from ledgerd.carrier.assurance.traffic.leg_reader import Span
 from ledgerd.carrier.assurance.traffic.service import traffic_upkeep
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME
-from ledgerd.upgrades.settlement_database import SINCE_FORMAT_2, SINCE_FORMAT_3
-from tests.ledgerd.upgrades.database_of_format_2 import SCHEMA
+from ledgerd.carrier.upgrades.settlement_database import SINCE_FORMAT_2, SINCE_FORMAT_3
+from tests.ledgerd.carrier.upgrades.database_of_format_2 import SCHEMA
 
 
 def chain_of_release_1_2(folder, direction, price):

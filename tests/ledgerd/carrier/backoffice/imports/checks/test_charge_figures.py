@@ -5,7 +5,7 @@ import pytest
 
 from ledgerd.carrier.backoffice.imports.checks.charge_figures import describe_figures, value_differences
 from ledgerd.carrier.mediation.routed_calls.quotes import Quote
-from ledgerd.intake.agent.inputs.file_summary import ChargeFigures
+from ledgerd.cdr.files.file_summary import ChargeFigures
 
 STORED = {"partner": "beta", "currency": "EUR", "calls": 696, "switch_units": 1_204_900, "units": 1_119_600}
 STORED |= {"switch_seconds": 0, "seconds": 0}

@@ -4,13 +4,13 @@ from contextlib import closing
 
 import pytest
 
+from ledgerd.agent.sources.watched_files import FolderSettings
 from ledgerd.carrier.backoffice.imports.checks.removed_files import find_removed_files, note_moved_files
 from ledgerd.carrier.backoffice.imports.checks.unread_files import find_unread_files, name_of_input
 from ledgerd.carrier.mediation.routed_calls.router_tables import create_tables
 from ledgerd.carrier.mediation.sources.file_log import FileLog
-from ledgerd.intake.agent.inputs.file_summary import MovedFile
-from ledgerd.intake.agent.inputs.watched_files import FolderSettings
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.files.file_summary import MovedFile
+from ledgerd.records.vault.vault import Vault
 
 NAME = "442079460123.csv"
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from ledgerd.agent.sources.watched_files import FolderSettings
 from ledgerd.carrier.backoffice.imports.checks.unread_files import find_unread_files
-from ledgerd.intake.agent.inputs.watched_files import FolderSettings
 
 
 @pytest.mark.parametrize(("empty", "profile", "reported"), [(1, "a.toml", 1), (5, "a.toml", 0), (1, None, 0)])

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from ledgerd.carrier.backoffice.trunks.moves.call_filter import CallEnd, CallFilter
 from ledgerd.carrier.mediation.router.trunk_changes import TrunkChange, TrunkState
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_cdr
-from ledgerd.intake.cdr.trunks.call_sides import CallSides
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration, rules_of_assignments, rules_of_declaration
-from ledgerd.intake.cdr.trunks.matching import TrunkMatcher
-from ledgerd.intake.cdr.trunks.overlaps import TrunkOutline
-from ledgerd.intake.cdr.trunks.past_use import TrunkUse, is_unused
+from ledgerd.cdr.trunks.assigned import trunks_of_cdr
+from ledgerd.cdr.trunks.call_sides import CallSides
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration, rules_of_assignments, rules_of_declaration
+from ledgerd.cdr.trunks.matching import TrunkMatcher
+from ledgerd.cdr.trunks.overlaps import TrunkOutline
+from ledgerd.cdr.trunks.past_use import TrunkUse, is_unused
 
 ADDRESSES = ["192.0.2.1", "192.0.2.2", "192.0.2.9"]
 FIELDS = ["src_trunk", "dst_trunk", "gateway", "channel", "account"]

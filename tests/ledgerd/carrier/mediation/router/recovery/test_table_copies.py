@@ -5,7 +5,7 @@ from contextlib import closing, contextmanager
 
 from ledgerd.carrier.mediation.duplicates.delivered_calls import DeliveredCalls, WithdrawnSide
 from ledgerd.carrier.mediation.router.recovery.table_copies import TableCopies
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.records.vault.vault import Vault
 
 BETA, GAMMA = WithdrawnSide(1, 60, "beta"), WithdrawnSide(1, 60, "gamma")
 

@@ -6,7 +6,7 @@ import pytest
 
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.carrier.mediation.sources.gaps.number_gaps import find_number_gaps
-from ledgerd.intake.agent.inputs.file_summary import NumberRun, RecordNumbers
+from ledgerd.cdr.files.file_summary import NumberRun, RecordNumbers
 
 
 def file_with(numbers, minute_of=lambda number: number):

@@ -14,10 +14,10 @@ from ledgerd.carrier.mediation.routed_calls.router_tables import create_tables
 from ledgerd.carrier.mediation.routed_calls.table import ALWAYS, Destination, RoutingTable
 from ledgerd.carrier.mediation.router.recovery.table_copies import TableCopies
 from ledgerd.carrier.mediation.trunks.missing_sides.single_legs import SingleLegs
-from ledgerd.intake.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.intake.cdr.trunks.assigned import trunks_of_call
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.intake.vault.vault import Vault
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.records.vault.vault import Vault
 
 ADDRESSES = {"beta": "192.0.2.1", "gamma": "192.0.2.2", "alpha": "10.0.0.1"}
 TRUNKS = {name: {"partner": name, "address": [address]} for name, address in ADDRESSES.items()}

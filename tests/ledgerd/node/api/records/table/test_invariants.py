@@ -22,8 +22,8 @@ from ledgerd.node.api.records.parquet_export import find_part
 from ledgerd.node.api.records.table.catalogue import Catalogue
 from ledgerd.node.api.records.table.record_table import RecordTable
 from ledgerd.node.api.records.table.upkeep import Retention, Upkeep
+from tests.kits.manual import read_page
 from tests.ledgerd.node.api.records.table import kit
-from tests.manual import read_page
 
 pytestmark = pytest.mark.usefixtures("small_limits")
 

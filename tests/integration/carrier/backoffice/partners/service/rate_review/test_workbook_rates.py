@@ -9,6 +9,7 @@ import pytest
 
 from tests.integration.service.virtual_kit import VirtualCarrier, virtual_carrier
 from tests.integration.service.whole_way_kit import RefusedError
+from tests.kits.service_kit import kamailio_cdr
 from tests.ledgerd.rating.decks.workbook.kit import NIGERIA, TOO_SHORT, Call, workbook
 from tests.ledgerd.rating.decks.workbook.supplier import (
     CALLERS,
@@ -18,7 +19,6 @@ from tests.ledgerd.rating.decks.workbook.supplier import (
     surcharge_sheet,
     three_sheets,
 )
-from tests.service_kit import kamailio_cdr
 from tests.virtual.dates import START
 
 OWN, SUPPLIER = "198.51.100.1", "198.51.100.2"

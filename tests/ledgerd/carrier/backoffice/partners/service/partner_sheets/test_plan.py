@@ -11,8 +11,8 @@ from ledgerd.carrier.backoffice.partners.service.partner_sheets import plan as p
 from ledgerd.carrier.backoffice.partners.service.partner_sheets.plan import apply_plan, plan_sheet
 from ledgerd.carrier.backoffice.partners.service.partner_sheets.sheet_file import ROWS_MAX, read_sheet
 from ledgerd.carrier.mediation.trunks.trunks_file import declare_trunk, read_declared_trunks
-from ledgerd.intake.cdr.trunks.declarations import TrunkDeclaration
-from ledgerd.intake.cdr.trunks.trunk_lists import SeenTrunk
+from ledgerd.cdr.trunks.declarations import TrunkDeclaration
+from ledgerd.cdr.trunks.trunk_lists import SeenTrunk
 from tests.integration.service.whole_way_kit import make_carrier
 
 ROWS = [

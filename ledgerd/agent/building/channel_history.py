@@ -1,0 +1,141 @@
+"""Remembers Asterisk's recent rows by their channels, so that a later row of a channel counts only its new seconds.
+
+A row is stored in the commit that passes it in the spool, so repeating a batch after a crash changes nothing.
+
+Source: docs/connect/asterisk.md, "Transfers and conferences".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import batched
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from ledger.util.time_units import HOUR_MS
+from ledgerd.agent.spool.frames import Frame
+from ledgerd.cdr.channels.counting import count_channels
+from ledgerd.cdr.channels.rows import ChannelRow, may_be_row, read_channel_row
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.records.vault.vault import Vault
+
+SCHEMA: Final = (
+    """CREATE TABLE IF NOT EXISTS channel_row (
+        id BLOB PRIMARY KEY,        -- keyed hash of a row of Asterisk
+        channel BLOB NOT NULL,      -- keyed hashes of the names of its two channels
+        other BLOB,
+        end_ms INTEGER NOT NULL,
+        taken_ms INTEGER NOT NULL,
+        body BLOB NOT NULL          -- sealed
+    )""",
+    "CREATE INDEX IF NOT EXISTS channel_row_channel ON channel_row (channel, end_ms)",
+    "CREATE INDEX IF NOT EXISTS channel_row_other ON channel_row (other, end_ms)",
+    "CREATE INDEX IF NOT EXISTS channel_row_taken ON channel_row (taken_ms)",
+)
+KEEP_MS: Final = 12 * HOUR_MS
+"""How long a row is remembered, which is longer than any call goes on after a transfer."""
+ROWS_PER_CHANNEL_MAX: Final = 200
+"""Limits the work for a name that many calls share, such as ``DAHDI/1-1``."""
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(ChannelRow).decode
+
+
+@dataclass(slots=True)
+class CountedRows:
+    """What the other rows of their channels have changed in the documents of a batch."""
+
+    changed: dict[int, SourceCall | None] = field(default_factory=dict)
+    """By the index of a document: its amended call, or None if other calls have all its seconds."""
+    rows: list[ChannelRow] = field(default_factory=list)
+    """For ``ChannelHistory.save``."""
+
+
+def amended_frame(frame: Frame, call: SourceCall) -> Frame:
+    """Return a frame with the document of its amended call."""
+    return Frame(frame.sequence, frame.time_ms, frame.kind, call.raw.encode())
+
+
+def read_dialled_numbers(db: sqlite3.Connection, vault: Vault) -> Iterator[tuple[bytes, bytes, int]]:
+    """Yield the ID, the numbers as JSON, and the arrival time of each row in a vault's database that has numbers."""
+    if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'channel_row'").fetchone() is None:
+        return
+    for row_id, taken_ms, body in db.execute("SELECT id, taken_ms, body FROM channel_row").fetchall():
+        if (dialled := _decode(vault.decrypt_with_member_secret(body, row_id)).dialled) is not None:
+            yield row_id, msgspec.json.encode(dialled), taken_ms
+
+
+class ChannelHistory:
+    """The recent rows of one agent or router. ``PendingDocuments`` creates the table. All methods raise StoreError."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+
+    def count(self, frames: Sequence[Frame], read_call: Callable[[int], object]) -> CountedRows:
+        """Compare the rows among some documents with each other and with earlier ones. Nothing is stored.
+
+        read_call: returns the parsed form of a document, by its index. Routed documents are counted already.
+        """
+        new: dict[int, tuple[ChannelRow, SourceCall]] = {}
+        for index, frame in enumerate(frames):
+            if not frame.slip and may_be_row(frame.kind, frame.document):
+                call = read_call(index)
+                if isinstance(call, SourceCall) and (row := read_channel_row(call)) is not None:
+                    new[index] = row, call
+        if not new:
+            return CountedRows()
+        rows = [row for row, _ in new.values()]
+        earlier = self._rows_sharing_channels(rows)
+        # What kind of channel an earlier row's other party is may only show in a still earlier one.
+        earlier |= self._rows_sharing_channels(list(earlier.values()))
+        results = zip(new, count_channels(list(new.values()), earlier.values()), strict=True)
+        return CountedRows({index: call for index, call in results if call is not new[index][1]}, rows)
+
+    def save(self, db: sqlite3.Connection, rows: Sequence[ChannelRow], now_ms: int) -> None:
+        """Remember counted rows, in the open transaction of ``db``."""
+        for row in rows:
+            row_id = self._vault.content_hash(b"channel row/" + row.id)
+            body = self._vault.encrypt_with_member_secret(_encode(row), row_id)
+            names = self._hash(row.channel), self._hash(row.other) if row.other else None
+            db.execute("REPLACE INTO channel_row VALUES (?, ?, ?, ?, ?, ?)", (row_id, *names, row.end_ms, now_ms, body))
+
+    def delete_expired(self, now_ms: int) -> None:
+        """Forget the rows that arrived more than KEEP_MS ago."""
+        with self._vault.read_connection() as db:
+            if db.execute("SELECT 1 FROM channel_row WHERE taken_ms < ?", (now_ms - KEEP_MS,)).fetchone() is None:
+                return
+        with self._vault.transaction() as db:
+            db.execute("DELETE FROM channel_row WHERE taken_ms < ?", (now_ms - KEEP_MS,))
+
+    def erase_numbers(self, is_erased: Callable[[bytes, int], bool]) -> None:
+        """Remove the numbers from each row that ``is_erased`` selects by them and its arrival time. Its times stay."""
+        with self._vault.read_connection() as db:
+            numbers = list(read_dialled_numbers(db, self._vault))
+        if not (erased := [row_id for row_id, text, taken_ms in numbers if is_erased(text, taken_ms)]):
+            return
+        with self._vault.transaction() as db:
+            for row_id in erased:
+                for (body,) in db.execute("SELECT body FROM channel_row WHERE id = ?", (row_id,)).fetchall():
+                    row = replace(_decode(self._vault.decrypt_with_member_secret(body, row_id)), dialled=None)
+                    sealed = self._vault.encrypt_with_member_secret(_encode(row), row_id)
+                    db.execute("UPDATE channel_row SET body = ? WHERE id = ?", (sealed, row_id))
+
+    def _rows_sharing_channels(self, rows: Sequence[ChannelRow]) -> dict[bytes, ChannelRow]:
+        setups_ms = {name: row.setup_ms for row in rows for name in (row.channel, row.other) if name}
+        query = """SELECT id, body FROM channel_row
+            WHERE (channel = :name OR other = :name) AND end_ms BETWEEN :setup - :keep AND :setup + :keep
+            ORDER BY abs(end_ms - :setup) LIMIT :limit"""
+        bodies: dict[bytes, bytes] = {}
+        for some in batched(setups_ms.items(), 1000, strict=False):
+            # Others get the vault's lock in between.
+            with self._vault.read_connection() as db:
+                for name, setup_ms in some:
+                    values = {"name": self._hash(name), "setup": setup_ms, "keep": KEEP_MS}
+                    bodies.update(db.execute(query, values | {"limit": ROWS_PER_CHANNEL_MAX}))
+        return {key: _decode(self._vault.decrypt_with_member_secret(body, key)) for key, body in bodies.items()}
+
+    def _hash(self, channel: str) -> bytes:
+        return self._vault.content_hash(b"channel/" + channel.encode("utf-8", "replace"))

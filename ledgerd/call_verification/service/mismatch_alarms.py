@@ -1,0 +1,117 @@
+"""Raises alarms about sent calls that did not arrive, or that differ from what the callee's carrier reports.
+
+Source: docs/develop/api.md, "Call verification".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledgerd.base.runtime.clock import now_ms, steady_ms
+from ledgerd.base.runtime.logs import get_log
+from ledgerd.call_verification.alarms import NOT_ARRIVED, Alarm
+from ledgerd.call_verification.messages import ConfirmationStatus, NumberAnswer, NumberQuestion
+from ledgerd.call_verification.numbering import Numbering
+from ledgerd.call_verification.numbers import callee_tag_of
+from ledgerd.call_verification.question_batches import OnAnswer
+from ledgerd.call_verification.sent_calls import CallMismatch
+
+STATUS_S: Final = 1.0
+"""How long the callee's carrier may take to say that a number is ported."""
+SILENT_MS: Final = 60_000
+"""The least time between two alarms about a member that has never reported an arrival.
+
+Perhaps its proxies do not verify calls, and so it has nothing to report.
+"""
+
+
+class MismatchAlarms:
+    """Raises alarms for mismatches between calls as sent and as they arrived, unless there is a harmless reason."""
+
+    def __init__(
+        self,
+        raise_alarm: Callable[[Alarm], object],
+        numbering: Callable[[], Numbering],
+        has_all_reports: Callable[[str], bool],
+        ask: Callable[[str, NumberQuestion, OnAnswer], None],
+    ) -> None:
+        """numbering: returns who serves which numbers now. ask: asks a member about one of its numbers.
+
+        has_all_reports: returns whether no report of a member was lost.
+        """
+        self._raise_alarm = raise_alarm
+        self._numbering = numbering
+        self._has_all_reports = has_all_reports
+        self._ask = ask
+        self._reporting: set[str] = set()
+        """Members that have reported an arrival."""
+        self._silent_ms: dict[str, int] = {}
+        """By member that has never reported an arrival: when the last alarm was raised."""
+
+    def on_arrival_report(self, member_id: str) -> None:
+        """Record that a member reports arrivals: from now on, a missing report means that a call did not arrive."""
+        self._reporting.add(member_id)
+
+    def process_mismatch(self, mismatch: CallMismatch | None) -> None:
+        """Raise an alarm for a mismatch; do nothing for None.
+
+        No alarm is raised for a call that seems not to have arrived if reports of the callee's carrier may be lost.
+        """
+        if mismatch is None:
+            return
+        call = mismatch.call
+        is_lost = mismatch.kind == NOT_ARRIVED
+        if is_lost and not (self._has_all_reports(call.member_id) and self._has_all_reports(call.also_id)):
+            return
+        alarm = Alarm(
+            mismatch.kind,
+            now_ms(),
+            member_id=call.member_id,
+            route=call.route,
+            id=mismatch.announcement_id.hex(),
+            caller=call.caller,
+            callee=call.callee,
+            call_id=call.call_id,
+        )
+        if is_lost:
+            self._ask_before_alarm(alarm)
+        else:
+            self._log_and_raise(alarm)
+
+    def _ask_before_alarm(self, alarm: Alarm) -> None:
+        """Raise an alarm unless the carrier of the called number says that calls to it may arrive at other networks."""
+        held = self._numbering().holder_of(alarm.callee)
+        is_settled = False
+
+        def settle(answer: NumberAnswer | None = None) -> None:
+            nonlocal is_settled
+            if not is_settled and (answer is None or answer.statement is not ConfirmationStatus.ELSEWHERE):
+                self._raise_not_arrived(alarm)
+            is_settled = True
+
+        asyncio.get_running_loop().call_later(STATUS_S, settle)
+        if held is not None:
+            self._ask(held.member_id, NumberQuestion(alarm.callee, callee_tag_of(""), None), settle)
+
+    def _raise_not_arrived(self, alarm: Alarm) -> None:
+        """Raise an alarm for a call that did not arrive.
+
+        If the callee's carrier has never reported any arrival, there is at most one such alarm a minute.
+        """
+        member_id = alarm.member_id
+        time_ms = steady_ms()
+        if member_id not in self._reporting:
+            if time_ms < self._silent_ms.get(member_id, -SILENT_MS) + SILENT_MS:
+                return
+            self._silent_ms[member_id] = time_ms
+            why = f"{member_id} has never reported an incoming call: check that its proxies request verdicts"
+            alarm = replace(alarm, why=why)
+        self._log_and_raise(alarm)
+
+    def _log_and_raise(self, alarm: Alarm) -> None:
+        get_log("calls").warning(alarm.kind, member=alarm.member_id, route=alarm.route, id=alarm.id, why=alarm.why)
+        self._raise_alarm(alarm)

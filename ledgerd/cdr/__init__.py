@@ -1,0 +1,1 @@
+"""Reads what SIP platforms report about calls: their CDRs, quality reports, exports and mirrored traffic."""

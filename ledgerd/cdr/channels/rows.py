@@ -1,0 +1,138 @@
+"""Reads what a row of Asterisk says about its two channels, whichever adapter or preset has parsed it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from hashlib import blake2b
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ledger.cdr import Leg
+from ledgerd.cdr.platforms.amended_rows import FIELD
+from ledgerd.cdr.platforms.asterisk.adapter import plain_name
+from ledgerd.cdr.platforms.asterisk_rows_of_call import dials_long_number
+from ledgerd.cdr.platforms.base import DocumentKind, decode_or_none
+from ledgerd.cdr.platforms.identifier_times import start_time_in_identifier
+from ledgerd.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.rows.export_ids import without_export_id
+from ledgerd.cdr.trunks.dial_targets import number_sent_by_dial
+
+ROUTE_FIELDS: Final = ("channel", "dstchannel", "src", "dst", "lastapp", "lastdata")
+"""The fields by which a call's trunks and numbers are found."""
+MEETING_APPLICATIONS: Final = frozenset({"ConfBridge", "Park", "ParkedCall", "Bridge", "BridgeWait"})
+"""They connect channels that are up already, and dial nobody."""
+GAP_MS: Final = 2_000
+"""The longest time between two rows of a channel. A later row is about another channel with the same name."""
+_NAMED_PEER: Final = re.compile(r"(?:PJSIP|SIP|IAX2)/(.+)-[0-9a-f]+")
+_LASTDATA_LENGTH_MAX: Final = 79
+"""Asterisk cuts off longer arguments."""
+
+
+class Span(NamedTuple):
+    """A time during which a channel was up."""
+
+    from_ms: int
+    until_ms: int
+
+
+class Dialled(msgspec.Struct, frozen=True):
+    """The numbers and channels with which an outside call began."""
+
+    caller: str
+    callee: str
+    fields: dict[str, str]
+
+
+class ChannelRow(msgspec.Struct, kw_only=True):
+    """A row of Asterisk, and which seconds of its channels are counted in its record."""
+
+    id: bytes
+    call_id: str
+    linked_id: str
+    channel: str
+    """Party A in Asterisk's terms: the caller, or the older one of two channels that were bridged."""
+    other: str
+    """Party B; empty if there is none."""
+    setup_ms: int
+    answer_ms: int
+    end_ms: int
+    sequence: int
+    leg: Leg | None
+    is_bridged: bool
+    """Both channels talked. With the option ``trunks``, a row also has an answer if only a menu answered."""
+    is_meeting: bool
+    is_later_row: bool
+    """``channel`` is older than this row, and did not begin its call. If it has no earlier row, it was dialled."""
+    is_dial: bool
+    dials_another: bool
+    """The arguments of Dial() are left over from an earlier row, because they do not name ``other``."""
+    sends_number: bool
+    """The row itself shows that ``other`` is a trunk."""
+    dialled: Dialled | None
+    counted: dict[str, Span] = {}
+    """By channel."""
+
+    @property
+    def begins_answered(self) -> bool:
+        """Whether nothing rang, as when two channels that are up are bridged."""
+        return self.answer_ms != 0 and self.answer_ms - self.setup_ms < 1000
+
+
+def may_be_row(kind: int, document: bytes) -> bool:
+    """Return whether a document may be from Asterisk, without parsing it."""
+    if kind == DocumentKind.MAPPED:
+        return b'"disposition"' in document and b'"channel"' in document
+    return kind in {DocumentKind.ASTERISK_CSV, DocumentKind.ASTERISK_JSON}
+
+
+def read_channel_row(call: SourceCall) -> ChannelRow | None:
+    """Return the row of a call; None if it is not an original row of Asterisk with its channel."""
+    is_candidate = call.raw.startswith("{") and not call.is_sensitive and call.platform != EXPORT_PLATFORM
+    written = decode_or_none(call.raw, dict[str, Any]) if is_candidate and "hannel" in call.raw else None
+    if written is None or FIELD in written:
+        return None
+    fields = {plain_name(name): value for name, value in written.items() if isinstance(value, str)}
+    channel, other, _, _, application, arguments = (fields.get(name, "") for name in ROUTE_FIELDS)
+    if not channel or "disposition" not in fields:
+        return None
+    is_dial = application == "Dial" and bool(other)
+    has_number = is_dial and bool(number_sent_by_dial(arguments, other) or dials_long_number(arguments))
+    route = {name: value for name, value in written.items() if plain_name(name) in ROUTE_FIELDS}
+    return ChannelRow(
+        id=blake2b(without_export_id(call.raw).encode("utf-8", "replace"), digest_size=16).digest(),
+        call_id=call.call_id,
+        linked_id=fields.get("linkedid", ""),
+        channel=channel,
+        other=other,
+        setup_ms=call.setup_ms,
+        answer_ms=call.answer_ms,
+        end_ms=call.end_ms,
+        sequence=call.invite_cseq,
+        leg=call.leg,
+        is_bridged=bool(other) and fields["disposition"].startswith("ANSWER"),
+        is_meeting=application in MEETING_APPLICATIONS,
+        is_later_row=_is_later_row(fields, call.setup_ms),
+        is_dial=is_dial,
+        dials_another=is_dial and _names_only_other_peers(arguments, other),
+        sends_number=has_number or call.leg in {Leg.ORIGINATING, Leg.TRANSIT},
+        dialled=Dialled(call.caller, call.callee, {name: str(value or "") for name, value in route.items()}),
+    )
+
+
+def _is_later_row(fields: Mapping[str, str], setup_ms: int) -> bool:
+    unique_id = fields.get("uniqueid", "")
+    if fields.get("linkedid", "") in {"", unique_id} or fields["channel"].startswith("Local/"):
+        return False
+    created_ms = start_time_in_identifier(unique_id)
+    return created_ms is not None and setup_ms - created_ms > GAP_MS
+
+
+def _names_only_other_peers(arguments: str, channel: str) -> bool:
+    peer = _NAMED_PEER.fullmatch(channel)
+    targets = arguments.partition(",")[0]
+    # A Local channel that was optimised away leaves no row of its own for the channel that it dialled.
+    is_complete = 0 < len(targets) < _LASTDATA_LENGTH_MAX and "local/" not in targets.lower()
+    return peer is not None and is_complete and peer[1] not in re.split(r"[/@&:]", targets)

@@ -1,1 +1,0 @@
-"""Makes call records from the CDRs of SIP platforms, with the voice quality and the energy of each call."""

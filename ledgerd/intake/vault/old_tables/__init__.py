@@ -1,1 +1,0 @@
-"""The indexes and triggers of the rows that formats before 10 stored; see ``ledgerd.intake.vault.old_rows``."""

@@ -1,0 +1,1 @@
+"""The energy and carbon of a call, from a carrier's profile."""

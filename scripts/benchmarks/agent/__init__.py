@@ -1,0 +1,1 @@
+"""The way from a CDR to its record, and the vault."""

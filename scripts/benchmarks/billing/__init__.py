@@ -1,0 +1,1 @@
+"""A carrier's service: pricing, closing, settlement and alarms."""

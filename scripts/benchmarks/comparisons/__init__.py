@@ -1,0 +1,1 @@
+"""Other systems that do the same jobs, beside the ledger."""

@@ -1,0 +1,1 @@
+"""Nodes: throughput, finality, memory, and their searches and reports."""

@@ -1,0 +1,1 @@
+"""The records, loads, processes and chains that the benchmarks share."""

@@ -1,0 +1,1 @@
+"""Verified calls and fraud detection."""
