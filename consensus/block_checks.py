@@ -5,8 +5,6 @@ Nodes and audits use the same functions. ``ledger.state.transition`` checks the 
 Source: docs/spec/consensus.md, "Blocks".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from consensus.epochs import Schedule, producer_at

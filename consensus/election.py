@@ -5,8 +5,6 @@ The results depend only on the blocks of a branch, so all nodes that follow it a
 Source: docs/spec/consensus.md, "Elections".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

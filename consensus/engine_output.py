@@ -4,8 +4,6 @@ The order matters: make ``puts`` durable, then send ``messages``, then report ``
 the write, the step never happened; after a later crash, the node still knows what it may have sent.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 

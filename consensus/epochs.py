@@ -6,8 +6,6 @@ the new one as well.
 Source: docs/spec/consensus.md, "Slots", "Elections" and "Changing the voting set".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any

@@ -8,8 +8,6 @@ the one with the same or the next higher target.
 Source: docs/spec/consensus.md, "Faults and evidence".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import OrderedDict
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ because a backfill writes them before it lowers that height, but nothing may be 
 Source: docs/spec/protocol.md, "Backfill".
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from consensus.rows import BACKFILL, JOINED, BackfillRow, JoinedSnapshotRow, decode_row, read_final_id, read_header

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Transaction".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress

@@ -12,8 +12,6 @@ Nothing here is stored. After a start, a node seals in each of its slots until i
 Source: docs/spec/consensus.md, "When a block is sealed".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from enum import Enum, auto
 from itertools import count, pairwise

@@ -3,8 +3,6 @@
 Source: docs/spec/consensus.md, "Pending transactions".
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Set as AbstractSet

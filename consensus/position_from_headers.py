@@ -7,8 +7,6 @@ for them.
 Source: docs/spec/protocol.md, "Snapshots".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Storage".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from consensus.epochs import ChainPosition, genesis_position, voting_sets

@@ -6,8 +6,6 @@ clock that is wrong for seconds could stop a producer for years, unless the time
 Source: docs/spec/consensus.md, "Sealing only at a confirmed time".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ report endangers nothing, because every block needs the votes of a quorum.
 Source: docs/spec/consensus.md, "Changing the rules".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable
 from typing import NamedTuple, Protocol

@@ -3,8 +3,6 @@
 Source: docs/spec/consensus.md, "When a block is sealed".
 """
 
-from __future__ import annotations
-
 from consensus.tree import BlockNode
 from consensus.votes import BranchFinality, VotePool, link_of
 from ledger.block import Block, Certificate, SealedHeader, block_id_of

@@ -3,8 +3,6 @@
 Source: docs/spec/consensus.md, "After a start".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from consensus.known_chain import KnownChain

@@ -7,8 +7,6 @@ is marked as incomplete, so that no node starts from a part of a snapshot.
 Source: docs/spec/protocol.md, "Snapshots".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ The receiver can verify all of it against one final header, see ``consensus.snap
 Source: docs/spec/protocol.md, "Snapshots".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from typing import Final, NamedTuple

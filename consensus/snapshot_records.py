@@ -8,8 +8,6 @@ has to search their rows for a late record.
 Source: docs/spec/protocol.md, "Counted days".
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter
 from collections.abc import Iterable, Mapping

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Transaction".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet

@@ -3,8 +3,6 @@
 Source: docs/spec/consensus.md, "Votes, certificates, finality".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple

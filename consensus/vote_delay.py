@@ -10,8 +10,6 @@ The rounds of other producers therefore count only if those of f + 1 are slow.
 Source: docs/spec/consensus.md, "When votes are slow".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Collection, Iterable
 from typing import NamedTuple

@@ -23,8 +23,6 @@ In the fields of a vote or certificate, ``s_`` stands for the source and ``t_`` 
 Source: docs/spec/consensus.md, "Quorum" and "Votes, certificates, finality".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ verify the next one.
 Source: docs/spec/consensus.md, "Changing the voting set".
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

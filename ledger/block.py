@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Block".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from hashlib import sha256
 from typing import Annotated, NewType

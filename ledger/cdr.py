@@ -9,8 +9,6 @@ RFC 3261 (SIP), RFC 3611 (voice metrics), ITU-T Q.850 (causes), G.107 and P.800.
 Source: docs/spec/protocol.md, "Call record".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum
 from functools import lru_cache

@@ -7,8 +7,6 @@ could disagree about its hash.
 Source: docs/spec/protocol.md, "Encoding".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from functools import cache

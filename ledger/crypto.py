@@ -8,8 +8,6 @@ any nonce.
 Source: docs/spec/protocol.md, "Hashes, keys, signatures".
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from functools import lru_cache

@@ -6,8 +6,6 @@ too.
 Source: docs/spec/consensus.md, "When a block is sealed".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

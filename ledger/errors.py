@@ -32,8 +32,6 @@ of no use here and now, through no fault of its sender.
         +-- InputError                an invoice, rate deck or call file that cannot be used
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, ClassVar, Literal, Self

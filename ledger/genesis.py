@@ -5,8 +5,6 @@
 Source: docs/spec/protocol.md, "Genesis".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntFlag
 from typing import Annotated, Literal

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Numbers".
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated, Final
 

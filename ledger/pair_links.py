@@ -9,8 +9,6 @@ These secrets never change, and cannot be deleted. So a half says nothing about 
 Source: docs/spec/protocol.md, "Pair links".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from struct import Struct
 from typing import Final, NamedTuple

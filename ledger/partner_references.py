@@ -7,8 +7,6 @@ that day and reads their references. Keys of earlier days cannot be derived from
 Source: docs/spec/protocol.md, "Links".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from struct import Struct
 from typing import Final, NamedTuple

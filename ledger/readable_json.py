@@ -5,8 +5,6 @@ The same functions serve every type: records, blocks, genesis, receipts.
 Source: docs/spec/protocol.md, "For people and other programs".
 """
 
-from __future__ import annotations
-
 import json
 from enum import IntEnum
 from functools import cache

@@ -3,8 +3,6 @@
 This module is also compiled, see ``ledger.compiled``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "State".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 from types import MappingProxyType

@@ -6,8 +6,6 @@ screen. These are the inputs of ITU-T P.1203, summed up over the session.
 Source: docs/spec/protocol.md, "Streams".
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated
 

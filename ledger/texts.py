@@ -4,8 +4,6 @@
 label of its control. A page has no commands, and may lack a setting; it then shows ``Text.otherwise``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ root, and the id does not depend on the signature.
 Source: docs/spec/protocol.md, "Transaction".
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated, Final, Literal
 

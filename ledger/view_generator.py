@@ -4,8 +4,6 @@ A view has the fields of its type, with the same values. Only integers that cann
 64 bits. A view is also an instance of its type, so ``isinstance`` has the same result for both.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from types import NoneType
 from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_type_hints

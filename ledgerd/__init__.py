@@ -5,8 +5,6 @@ Nothing else of the project is imported from here, so whatever a program's own m
 Source: docs/develop/client.md.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 

@@ -9,8 +9,6 @@ The rest of the project is named here and never imported by the client.
 Source: docs/adr/0019.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

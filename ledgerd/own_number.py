@@ -3,8 +3,6 @@
 Source: docs/connect/own-number.md.
 """
 
-from __future__ import annotations
-
 import sys
 
 from ledgerd.client.joint_call import CallSignature, JointCall, Measured, SignedCall, check_signature, sign_joint_call

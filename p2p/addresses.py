@@ -1,7 +1,5 @@
 """Checks addresses of peers, and remembers which peer answered at which address. Does no I/O."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from typing import Final
 from urllib.parse import urlsplit

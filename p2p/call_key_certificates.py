@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from ledger.crypto import check_public_key, hash_of, verify

@@ -5,8 +5,6 @@ They are processed at once, and do not wait for messages about the chain, which 
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -6,8 +6,6 @@ relayed only once.
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 

@@ -6,8 +6,6 @@ kept: parent ids, producers' signatures, body roots. The number and size of the 
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol

@@ -10,8 +10,6 @@ say, and so shows such a delay. The part of a skew that it can explain is not at
 Source: docs/spec/protocol.md, "Peering"; for clocks RFC 5905, section 8.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

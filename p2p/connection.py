@@ -7,8 +7,6 @@ it empty too.
 Source: docs/spec/protocol.md, "Sharing a connection".
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import Counter, deque

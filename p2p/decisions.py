@@ -5,8 +5,6 @@ Each node sends all proposed changes and signatures that it has, so a node that 
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from consensus.engine_output import MessageVerdict

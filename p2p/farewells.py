@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 
 from p2p.messages import Close, CloseCode

@@ -13,8 +13,6 @@ A peer's list of neighbours affects only what that peer is sent, so a false list
 Source: docs/spec/protocol.md, "Forwarding".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Iterable
 from dataclasses import dataclass

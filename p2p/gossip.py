@@ -8,8 +8,6 @@ with ``block_accepted`` and ``vote_accepted``: only checked ones are forwarded.
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet

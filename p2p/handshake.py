@@ -7,8 +7,6 @@ certificates, against a man in the middle.
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

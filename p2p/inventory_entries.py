@@ -1,7 +1,5 @@
 """Types for ``p2p.inventory``: what it knows of each pending transaction and of each connection."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet

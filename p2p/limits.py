@@ -4,8 +4,6 @@ Times are milliseconds, sizes bytes, everything else a count. The figures assume
 trips of up to half a second.
 """
 
-from __future__ import annotations
-
 from ledger.util.time_units import HOUR_MS
 
 # --- Frames ---------------------------------------------------------------------------------------------------

@@ -6,8 +6,6 @@ connection, and gossip and sync size their pushes and answers by these figures.
 Source: docs/spec/protocol.md, "Sharing a connection".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -6,8 +6,6 @@ Transactions are raw bytes here, as signed and stored.
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated, Any, get_args
 

@@ -6,8 +6,6 @@ connects later gets all notices.
 Source: docs/spec/protocol.md, "Notices".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from itertools import chain, islice
 

@@ -1,7 +1,5 @@
 """Limits the rate of events by a token bucket. Time is an argument."""
 
-from __future__ import annotations
-
 
 class RateLimit:
     """Allows ``burst`` events at once, and ``count`` more in every ``per_ms`` milliseconds."""

@@ -5,8 +5,6 @@ A connection in a tunnel has the same handshake and messages as a direct one, so
 Source: docs/spec/protocol.md, "Relays".
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

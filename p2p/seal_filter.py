@@ -14,8 +14,6 @@ This is the producer's own choice. No node checks it, so it changes no rule of v
 Source: docs/spec/consensus.md, "Pending transactions".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 

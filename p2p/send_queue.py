@@ -12,8 +12,6 @@ Messages of one lane keep their order. Messages of different lanes do not, so no
 Source: docs/spec/protocol.md, "Sharing a connection".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import IntEnum
 from typing import NamedTuple

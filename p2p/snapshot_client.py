@@ -6,8 +6,6 @@ thread (``SnapshotClient.write``), while the next part is being transferred.
 Source: docs/spec/protocol.md, "Snapshots".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

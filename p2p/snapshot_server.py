@@ -6,8 +6,6 @@ enough CPU time and bandwidth for the node's own work.
 Source: docs/spec/protocol.md, "Snapshots".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass

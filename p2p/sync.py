@@ -28,8 +28,6 @@ No progress is stored. After a crash or a restart, the download begins above the
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal
 

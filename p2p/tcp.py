@@ -3,8 +3,6 @@
 Source: ``struct tcp_info`` in Linux's ``include/uapi/linux/tcp.h``, to which fields are only ever appended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -3,8 +3,6 @@
 Source: docs/reference/metrics.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

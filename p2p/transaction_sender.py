@@ -7,8 +7,6 @@ with a slow link need not send every transaction to every peer itself. Does no I
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

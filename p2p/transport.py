@@ -26,8 +26,6 @@ Nothing is stored. The queued messages are lost with their connection, and bans 
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

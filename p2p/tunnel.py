@@ -6,8 +6,6 @@ certificate, so the relay can interrupt the channel, but cannot read or forge a 
 Source: docs/spec/protocol.md, "Relays".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import count

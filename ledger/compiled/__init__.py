@@ -12,8 +12,6 @@ A build is used only if it is complete and was made from exactly the files that 
 Source: docs/adr/0035.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from hashlib import sha256
 from importlib import import_module

@@ -4,8 +4,6 @@ The carbon intensity of a grid is either over the life cycle of its power plants
 (``direct``). A chain uses one of the two and accepts no tables of the other, since their figures cannot be added.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ has measured it: 300 km of fibre cannot take less than 1.5 ms. Figures are the p
 Annex A, table A.1, one way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple

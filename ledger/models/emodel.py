@@ -14,8 +14,6 @@ Against the floating-point model R is within 0.002 and MOS within 0.00011 everyw
 vectors); the tests in ``tests/ledger/models`` check this.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import Final
 

@@ -15,8 +15,6 @@ the greatest impairment by codec and loss, 132, and the factor 1.48 of the delay
 Against the floating-point models R is within 0.004 and MOS within 0.0002 (``tests/ledger/models``).
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ledger.models import emodel

@@ -15,8 +15,6 @@ mobile network (``ledger.cdr.EnergyBoundary``). Not every method has a figure fo
 (``tables/network_factors.csv``).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final

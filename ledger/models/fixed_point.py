@@ -5,8 +5,6 @@ down, so two programs that take the same steps get the same bits. Against real n
 units of 2^-32.
 """
 
-from __future__ import annotations
-
 from fractions import Fraction
 from math import isqrt
 from typing import Final

@@ -11,8 +11,6 @@ is not a measurement (``is_measured``).
 Source: FreeSWITCH 1.10, src/switch_rtp.c, ``do_mos``.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.models import emodel

@@ -7,8 +7,6 @@ redundant copies (RFC 2198).
 Source: docs/spec/rules.md, "limits".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -6,8 +6,6 @@ good". So the words are only a help for people, and not part of a record; a figu
 band.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final

@@ -4,8 +4,6 @@ From round trip, jitter and loss it computes the mouth-to-ear delay, rates the c
 package, and returns the points of R lost to each cause: start - delay - codec - loss is R, before it is limited to 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple

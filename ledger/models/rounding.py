@@ -3,8 +3,6 @@
 So two nodes can never round one number differently.
 """
 
-from __future__ import annotations
-
 
 def divide_half_up(numerator: int, denominator: int) -> int:
     """Return ``numerator / denominator`` rounded to the nearest integer, halves up.

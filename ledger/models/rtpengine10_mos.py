@@ -5,8 +5,6 @@ only so that records which name it can be checked. rtpengine itself uses floatin
 multiple of a tenth, its result may be one tenth lower. Rules therefore tolerate ``STEP_MILLI`` in either direction.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 STEP_MILLI: Final = 100

@@ -17,8 +17,6 @@ second is floating point there and may differ by ``STEP_MILLI``.
 Source of both: rtpengine mr13, daemon/ssrc.c.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.models import emodel, emodel_wide

@@ -6,8 +6,6 @@ trip as the latency, some the one-way delay.
 Source: PingPlotter, "How is MOS calculated in PingPlotter Pro?", pingman.com; docs/spec/rules.md, "Models".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.models import emodel

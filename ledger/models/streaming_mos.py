@@ -20,8 +20,6 @@ MOS are in millionths (``_micro``) and impairments in thousandths (``_milli``) o
 Source: ITU-T P.1203.1, P.1203.2 and P.1203.3; for H.265 and VP9 the mapping published by TU Ilmenau.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence

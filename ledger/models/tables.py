@@ -7,8 +7,6 @@ Nodes need the same tables to reach the same verdicts. So each table has an id a
 get a new id.
 """
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ behaviour of a released version is fixed by its conformance vectors; another res
 Source: docs/spec/rules.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple

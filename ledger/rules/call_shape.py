@@ -1,7 +1,5 @@
 """Rules on times, codec and packets of a call: times are in order, the codec is known, packets fit into its length."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import Final

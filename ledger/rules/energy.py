@@ -1,7 +1,5 @@
 """Rules on energy and carbon: each figure must follow from the record's quantities and a factor in a fixed table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import Final

@@ -3,8 +3,6 @@
 Computed with integers, so that a message is the same on every node.
 """
 
-from __future__ import annotations
-
 
 def format_decimal(value: int, places: int) -> str:
     """Return ``value`` / 10^``places`` as text without zeros at the end: ``format_decimal(4_200, 3)`` is ``4.2``.

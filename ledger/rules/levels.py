@@ -1,7 +1,5 @@
 """Rules on the levels, bursts and jitter buffers of a voice metrics report (RFC 3611)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import Final

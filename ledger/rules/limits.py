@@ -4,8 +4,6 @@ The other modules compare the figures of a record with each other. These rules c
 in a call of the same length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final

@@ -5,8 +5,6 @@ none. This best mean decreases linearly with the loss, from the greatest MOS of 
 refused even if the method's formula gives it, as the formula of rtpengine 13 does for a loss above 27 %.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -7,8 +7,6 @@ figure (``rfc3611``) and that of an external tool (``measured``) only ranges and
 ``limits`` checks ``simplified``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ figures of two carriers differ. Everybody computes the same flags for a record.
 Source: docs/spec/rules.md, "Flags".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple

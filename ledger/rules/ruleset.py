@@ -6,8 +6,6 @@ differently: an unknown module or version, other conformance vectors, another ta
 Source: docs/spec/rules.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cache
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Rules on streaming sessions: their times, counters and MOS must agree with each other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 from typing import Final

@@ -6,8 +6,6 @@ is never a user's, so the mark can hide neither a billed call nor its emissions.
 Source: docs/spec/protocol.md, "Record identity".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.cdr import CallRecord

@@ -4,8 +4,6 @@ The rules for all methods are here, those for single methods in ``ledger.rules.m
 only be between the worst and the best, since the mean of several MOS differs from the MOS of mean inputs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import Final

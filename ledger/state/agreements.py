@@ -6,8 +6,6 @@ submits it together with its own signature. So nobody learns of an offer that wa
 Source: docs/spec/protocol.md, "Agreements and letters".
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -7,8 +7,6 @@ a thief of a submit key cannot use up the bytes that the member needs to revoke 
 Source: docs/spec/protocol.md, "Daily allowance".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 

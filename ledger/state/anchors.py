@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Anchors".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.crypto import hash_of

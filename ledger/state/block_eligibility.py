@@ -5,8 +5,6 @@ This needs only the summary that ``ledger.state.validation`` made when the trans
 Source: docs/spec/protocol.md, "Transaction".
 """
 
-from __future__ import annotations
-
 from ledger.errors import UnusableTransaction
 from ledger.genesis import Parameters
 from ledger.state.daily_record_digests import AHEAD_SLOTS, earliest_setup_minute

@@ -7,8 +7,6 @@ expire. Nothing older than the retention cutoff can affect a later block.
 Source: docs/spec/protocol.md, "Counted days".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final

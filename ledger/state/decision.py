@@ -6,8 +6,6 @@ that a program without the new version can still verify the change.
 Source: docs/spec/protocol.md, "Decisions".
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from msgspec import Meta

@@ -13,8 +13,6 @@ block time, the dispute ends without any transaction, and the agreement of the t
 Source: docs/spec/protocol.md, "Statements and disputes".
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final, Literal
 

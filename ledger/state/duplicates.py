@@ -7,8 +7,6 @@ looked up once, and the records are read only if some of them are duplicates.
 Source: docs/spec/protocol.md, "Record identity".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet

@@ -6,8 +6,6 @@ with exact figures are refused, so that nobody publishes them by mistake.
 Source: docs/spec/protocol.md, "Erasures".
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

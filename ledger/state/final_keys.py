@@ -11,8 +11,6 @@ Python hashes byte strings with a secret of the process, so nobody can choose re
 Source: docs/develop/architecture.md, "Records that count".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet

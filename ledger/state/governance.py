@@ -6,8 +6,6 @@ beginning of the block.
 Source: docs/spec/protocol.md, "Governance".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -5,8 +5,6 @@
 Source: docs/spec/protocol.md, "Governance".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from typing import Annotated, Any, Final, NamedTuple

@@ -15,8 +15,6 @@ member gets a prefix of its own.
 Source: docs/spec/protocol.md, "Numbers".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final
 

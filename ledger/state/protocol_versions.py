@@ -14,8 +14,6 @@ The version of a chain is in its state, under ``["protocol"]``.
 Source: docs/spec/protocol.md, "Versions".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple

@@ -7,8 +7,6 @@ ancestors counted.
 Source: docs/spec/protocol.md, "Record identity".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Protocol

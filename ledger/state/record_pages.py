@@ -5,8 +5,6 @@ A minute is paged once. Keys that count later get a row each.
 Source: docs/spec/protocol.md, "Storage".
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Decisions".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final, Literal

@@ -5,8 +5,6 @@ The record index is not part of the state, because it can be computed from the b
 Source: docs/spec/protocol.md, "State".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import MappingProxyType

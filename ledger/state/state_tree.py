@@ -15,8 +15,6 @@ Paths are hashes of keys, made by the caller: nobody can choose them to make the
 Source: docs/spec/protocol.md, "State".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping
 from hashlib import sha256

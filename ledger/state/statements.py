@@ -6,8 +6,6 @@ digests are equal, they agree. Nobody else learns more: the digests are salted, 
 Source: docs/spec/protocol.md, "Statements and disputes".
 """
 
-from __future__ import annotations
-
 from datetime import date
 from typing import Final
 

@@ -7,8 +7,6 @@ field, and names the first difference.
 Source: docs/spec/protocol.md, "Applying a block".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass

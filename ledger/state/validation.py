@@ -6,8 +6,6 @@ block.
 Source: docs/spec/protocol.md, "Transaction".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Protocol
 

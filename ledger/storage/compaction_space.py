@@ -4,8 +4,6 @@ A compaction writes new tables before it deletes those that it has merged. If th
 refuses every later write. The reserve grows with the tables, so that a small store still works on a small disk.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ The checksum of every row is verified, but the caller must not rely on more than
 Source: docs/adr/0028.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress

@@ -6,8 +6,6 @@
     DIR/LOCK      locked (flock) by the process that has the store open, with its pid
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Reads and locks small files, writes them so that a crash leaves them whole, and converts errors of the disk."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Explains why this user was denied access to a file: whose it is, and what to do."""
 
-from __future__ import annotations
-
 import errno
 import os
 import pwd

@@ -12,8 +12,6 @@ leaves bytes beyond the tail that nothing points at, and opening the store cuts 
 tail is damaged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

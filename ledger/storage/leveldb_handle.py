@@ -1,7 +1,5 @@
 """Access to LevelDB: opening, scanning, copying, and its errors as StoreError. The only module that imports plyvel."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -7,8 +7,6 @@ The log consists of blocks of 32 KiB with fragments: CRC-32C of what follows (4,
 kind (1), data. A write is one fragment, or several from a FIRST to a LAST. Source: LevelDB, doc/log_format.md.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ The file CURRENT names the manifest. That has the format of a log, and each of i
 Source: LevelDB, doc/impl.md and db/version_edit.cc.
 """
 
-from __future__ import annotations
-
 from io import BytesIO
 from pathlib import Path
 from typing import Final

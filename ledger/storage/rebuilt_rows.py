@@ -11,8 +11,6 @@ The caller holds the lock of DIR. The old rows stay in use and do not change unt
 Source: docs/adr/0028.
 """
 
-from __future__ import annotations
-
 import shutil
 from contextlib import suppress
 from pathlib import Path

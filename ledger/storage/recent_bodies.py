@@ -1,7 +1,5 @@
 """Keeps small transactions in memory for a while after they were written: later, most of them are not read again."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

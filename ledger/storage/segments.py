@@ -6,8 +6,6 @@ named ``%08d.seg``, counted from 0. The tail, which the store records, is the en
 bytes beyond it were never acknowledged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

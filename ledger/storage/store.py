@@ -7,8 +7,6 @@ when ``Store.write`` returns or raises.
 Keys begin with one byte that names their ``KeySpace``. Numbers in keys are big endian, so that they sort as numbers do.
 """
 
-from __future__ import annotations
-
 import bisect
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

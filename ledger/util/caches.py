@@ -1,7 +1,5 @@
 """Size limits for caches."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 

@@ -1,7 +1,5 @@
 """The base of objects that a ``with`` statement closes."""
 
-from __future__ import annotations
-
 from typing import Self
 
 

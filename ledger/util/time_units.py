@@ -1,7 +1,5 @@
 """Units of time in milliseconds."""
 
-from __future__ import annotations
-
 from typing import Final
 
 MINUTE_MS: Final = 60_000

@@ -6,8 +6,6 @@ runs as its own process, inside ``ledgerd``, or for a private chain of a carrier
 Source: docs/connect/agent.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Coroutine, Sequence

@@ -6,8 +6,6 @@ later, sums only the duplicates that it finds. The carrier's chain has no sums.
 Source: docs/operate/service.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Sequence

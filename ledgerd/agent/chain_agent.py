@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shutil

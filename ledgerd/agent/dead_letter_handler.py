@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Dead letters".
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -6,8 +6,6 @@ in the builder's thread. Only that thread gives a call its first position, so no
 Source: docs/develop/api.md, "Submit records".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ seals it at once, so it is signed at once.
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.genesis import Genesis

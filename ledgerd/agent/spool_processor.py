@@ -8,8 +8,6 @@ All methods block. Only one thread may use them at a time.
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final

@@ -4,8 +4,6 @@ A frame is type (1) | length (4) | CRC-32 of type, length and payload (4) | payl
 line that names the format, and its version (2). Numbers are big endian.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import Final, NamedTuple, Protocol

@@ -6,8 +6,6 @@ gives no verdict. Any other becomes an ``Unchecked``, which is named in the verd
 Source: docs/audit/audit.md, "What a verdict means".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

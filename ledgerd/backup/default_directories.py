@@ -3,8 +3,6 @@
 Source: docs/operate/backup.md, "Back up and restore".
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

@@ -14,8 +14,6 @@ Each answer of the process, except K, is preceded by its length (4 bytes).
 Source: docs/operate/backup.md, "Back up and restore".
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Reports how far a backup, a check or a restore has come."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import IO, cast
 

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Follow the records".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.rows import read_final_point

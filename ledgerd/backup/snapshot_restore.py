@@ -3,8 +3,6 @@
 Source: docs/operate/snapshots.md, "Restore a snapshot".
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

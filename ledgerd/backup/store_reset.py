@@ -5,8 +5,6 @@ An interrupted reset can be repeated, because the permit to create a store is wr
 Source: docs/operate/node.md, "Repair the store".
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

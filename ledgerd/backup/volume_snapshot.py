@@ -6,8 +6,6 @@ absolute path, so no link is followed unless it stays inside, and such paths are
 Source: docs/operate/snapshots.md.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -10,8 +10,6 @@ header of the INVITE, by the Call-ID, or by caller and callee.
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

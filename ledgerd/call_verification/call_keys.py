@@ -6,8 +6,6 @@ of a call key: the public key, signed with the node key.
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The reasons for which protection against forged calls is off or reduced, as metrics, log and doctor name them."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

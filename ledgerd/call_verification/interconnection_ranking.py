@@ -5,8 +5,6 @@ Emissions depend on the electricity in the point's grid zone. Quality is the mea
 Source: docs/develop/api.md, "Call verification".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -6,8 +6,6 @@ is refunded if it turns out to be about a real call.
 Source: docs/spec/protocol.md, "Registrations" and "Calls".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.call_verification.ttl_cache import TTLCache

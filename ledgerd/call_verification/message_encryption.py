@@ -5,8 +5,6 @@ The keys are derived from the two nodes' call keys, which exist in memory only.
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final, NamedTuple
 

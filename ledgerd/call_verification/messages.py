@@ -5,8 +5,6 @@ They are encrypted for the other carrier, and nothing of them is on the chain.
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated, Any, Final
 

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Numbers".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

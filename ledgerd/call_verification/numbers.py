@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from hashlib import sha256

@@ -3,8 +3,6 @@
 Source: RFC 9888, 5 and 6.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from heapq import heappop, heappush
 from itertools import count

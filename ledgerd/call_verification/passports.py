@@ -6,8 +6,6 @@ time a call is forwarded, the network of the forwarding number adds another sign
 Source: RFC 8224, RFC 8225, RFC 8588 and RFC 8946.
 """
 
-from __future__ import annotations
-
 import binascii
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode

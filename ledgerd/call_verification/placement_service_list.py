@@ -5,8 +5,6 @@ Each service is responsible for calls to certain numbers.
 Source: RFC 9888, 4.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final

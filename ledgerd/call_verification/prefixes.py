@@ -3,8 +3,6 @@
 A range on the chain must not be a complete phone number, because that is personal data and could never be deleted.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from unicodedata import category, normalize

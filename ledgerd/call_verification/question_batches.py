@@ -5,8 +5,6 @@ Each node knows only the calls of its own proxies, so a call is denied only if a
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field

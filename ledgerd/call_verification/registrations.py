@@ -6,8 +6,6 @@ carrier has signed a number certificate.
 Source: docs/spec/protocol.md, "Registrations".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Final, NamedTuple

@@ -6,8 +6,6 @@ which revokes all of the number's certificates except those for the listed keys.
 Source: docs/connect/own-number.md, "Revoke a link".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

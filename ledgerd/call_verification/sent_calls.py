@@ -6,8 +6,6 @@ through a SIM box.
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Source: RFC 8226, and RFC 5280, 5 and 6.3. In the United States one list has the
 (ATIS-1000080), so each entry names its issuer.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from datetime import UTC, datetime

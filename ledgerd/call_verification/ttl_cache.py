@@ -4,8 +4,6 @@ Hundreds of thousands of calls are in such caches at a time. Python's garbage co
 at objects such as tuples, so a time and a key are kept as one bytes object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "What users say of calls".
 """
 
-from __future__ import annotations
-
 import hmac
 from typing import Final
 

@@ -6,8 +6,6 @@ that carrier. A missing announcement proves nothing, because a number may be por
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

@@ -5,8 +5,6 @@ Some authorities write a NULL parameter after an ECDSA signature algorithm. RFC 
 parameter means nothing, so it is removed for loading, and put back to check the signature.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator

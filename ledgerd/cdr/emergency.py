@@ -3,8 +3,6 @@
 Sources: RFC 5031, section 4.2 (``urn:service:sos``); emergency numbers are those of the ``phonenumbers`` library.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache

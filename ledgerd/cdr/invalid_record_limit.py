@@ -5,8 +5,6 @@ A few kilobytes of gzip can hold millions of rows. Rejecting each one would take
 Source: docs/connect/agent.md, "HTTP responses".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.errors import EncodingError, LedgerError

@@ -9,8 +9,6 @@ are therefore the wrong way round. The tags show this, and both are swapped befo
 No I/O. Quantities are integers whose names end with the unit.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ What is found gets erased, so a number must not match inside a timestamp or anot
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterator

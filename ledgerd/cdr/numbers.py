@@ -16,8 +16,6 @@ Sources: RFC 3261, section 19.1 (SIP URIs); RFC 3966 (tel URIs); RFC 3323 (anony
 those of the ``phonenumbers`` library.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Final

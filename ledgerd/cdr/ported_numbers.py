@@ -6,8 +6,6 @@ CDR, which is encrypted and erased with the other private fields.
 Source: docs/adr/0059-a-route-points-to-the-lrn-in-the-cdr.md.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import unquote

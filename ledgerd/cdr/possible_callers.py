@@ -5,8 +5,6 @@ Only the country code, the length and leading zeros are checked: unlike the assi
 Source: docs/settle/rate-decks.md, "Invalid callers".
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import Final

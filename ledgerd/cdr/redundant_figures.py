@@ -5,8 +5,6 @@ If they disagree in most calls, a column is being misread, for example after a p
 Source: docs/connect/agent.md, "Times and durations that disagree".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Final

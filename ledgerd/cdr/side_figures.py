@@ -3,8 +3,6 @@
 Source: docs/settle/traffic.md, "Whose figures".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.cdr.platforms.parsed_calls import SourceCall

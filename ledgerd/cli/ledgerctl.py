@@ -3,8 +3,6 @@
 Source: docs/start/set-ups.md, "Commands".
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md; a node's /openapi.json describes all of them.
 """
 
-from __future__ import annotations
-
 from typing import Any, NotRequired, TypedDict
 
 from ledgerd.client.outcome import State

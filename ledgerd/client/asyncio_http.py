@@ -1,7 +1,5 @@
 """Sends the requests of ``AsyncClient`` with aiohttp."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

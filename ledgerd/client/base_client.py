@@ -3,8 +3,6 @@
 Source: docs/develop/api.md.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Sends the requests of ``Client`` with the standard library's HTTP client. Thread-safe."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import ssl

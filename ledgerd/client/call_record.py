@@ -6,8 +6,6 @@ the bounds.
 Source: docs/spec/protocol.md, "Call record" and "Streams".
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

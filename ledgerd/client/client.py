@@ -3,8 +3,6 @@
 Source: docs/develop/client.md.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -26,6 +24,7 @@ from ledgerd.client.record_stream import RecordStream
 from ledgerd.client.submission import TIMEOUT_S, split_batches, submit_batch
 
 if TYPE_CHECKING:
+    # Annotations quote these, so that inspect.signature works on every public method.
     from ledgerd.client.genesis import Source
     from ledgerd.client.receipt import Receipt
 
@@ -51,7 +50,7 @@ class Client(BaseClient):
         url: str | Sequence[str] | None = None,
         token: str | None = None,
         *,
-        genesis: Source | None = None,
+        genesis: "Source | None" = None,  # noqa: UP037
         timeout_s: float = TIMEOUT_S,
         retry_s: float = RETRY_S,
         ca_file: str | os.PathLike[str] | None = None,
@@ -324,7 +323,7 @@ class Client(BaseClient):
         """
         return self._run(self._record(tx_id, index))
 
-    def receipt(self, tx_id: str, index: int, *, reveal: str | Sequence[str] = ()) -> Receipt:
+    def receipt(self, tx_id: str, index: int, *, reveal: str | Sequence[str] = ()) -> "Receipt":  # noqa: UP037
         """Fetch a final record's receipt and verify it against the genesis file.
 
         Args:

@@ -1,7 +1,5 @@
 """Explains why a node does not answer, and describes certificates that are not trusted."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tokens that a command sends with requests for which it was given none, each only below one address."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Encoding", "Hashes, keys, signatures", "State".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from hashlib import sha256

@@ -14,8 +14,6 @@
     +-- InvalidReceipt          a receipt is not valid
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledgerd.client.outcome import State, SubmitResult

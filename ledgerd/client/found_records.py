@@ -3,8 +3,6 @@
 Source: docs/settle/records.md.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Mapping
 from datetime import UTC, date, datetime, time

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Genesis".
 """
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Joint calls".
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal

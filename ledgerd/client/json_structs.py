@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "For people and other programs".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from types import NoneType, UnionType

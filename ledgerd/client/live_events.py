@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Events".
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Iterator
 from typing import Any, Final

@@ -6,8 +6,6 @@ answers. ``Client`` and ``AsyncClient`` only send the requests in different ways
 Source: docs/develop/api.md.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The node that answered last is asked first, then the others. If all are silent o
 pause, until the time limit.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 import re

@@ -1,7 +1,5 @@
 """The result of submitting a record."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 

@@ -5,8 +5,6 @@
 Source: docs/connect/own-number.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import logging

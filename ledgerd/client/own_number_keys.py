@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Registrations" and "What users say of calls".
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from base64 import b64encode

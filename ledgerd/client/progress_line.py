@@ -1,7 +1,5 @@
 """Prints how many records have been submitted."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterable, Sized

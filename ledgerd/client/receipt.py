@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Receipt", in the order of its steps.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Receipt".
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Follow the records".
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 from urllib.parse import urlencode
 

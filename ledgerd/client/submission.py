@@ -5,8 +5,6 @@ The ledger counts a call and leg only once, so a request without an answer can b
 Source: docs/develop/api.md, "Submit records" and "From stored to final".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, cast, get_args
 

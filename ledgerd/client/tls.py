@@ -6,8 +6,6 @@ the authorities to trust.
 Source: docs/operate/network.md, "TLS for the API".
 """
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

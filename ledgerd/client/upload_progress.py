@@ -4,8 +4,6 @@ A write returns once the kernel has the data, which may be long before the serve
 response therefore restarts whenever the server's machine acknowledges more data. Only Linux reports that.
 """
 
-from __future__ import annotations
-
 import http.client
 import io
 import socket

@@ -6,8 +6,6 @@ builds from other types, or that have grown between releases: they have only the
 Source: docs/develop/api.md, "Read the chain"; docs/connect/agent.md, "HTTP responses".
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field

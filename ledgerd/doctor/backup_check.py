@@ -5,8 +5,6 @@ Every file that a program needs to start must be there too, and be readable by t
 Source: docs/operate/backup.md, "Back up and restore".
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping

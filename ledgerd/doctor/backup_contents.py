@@ -8,8 +8,6 @@ node. So a part that is behind in the ways tested here was lost or replaced, and
 Source: docs/operate/backup.md, "Back up and restore".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Source: docs/operate/network.md, "Renew a certificate".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "Run the doctor".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final

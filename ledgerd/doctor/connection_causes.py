@@ -1,7 +1,5 @@
 """Names why nodes do not stay connected where they know it, in place of advice about firewalls and other members."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The findings of the doctor: each is one line, with advice on what to do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum

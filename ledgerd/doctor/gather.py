@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "Run the doctor".
 """
 
-from __future__ import annotations
-
 import itertools
 import queue
 import threading

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "A background job fails".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/operate/keys.md, "Check the protection".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final

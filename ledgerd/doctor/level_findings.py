@@ -1,7 +1,5 @@
 """Finds the members that are in breach of a service level this month, or whose figures are in doubt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ledgerd.doctor.answers import Answers

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "A link is full or loses packets".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

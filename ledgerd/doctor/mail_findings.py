@@ -3,8 +3,6 @@
 Source: docs/operate/alarms.md, "Delivery".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ledger.errors import LedgerError

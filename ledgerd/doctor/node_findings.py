@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "Run the doctor".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from statistics import median_low
 from typing import Final

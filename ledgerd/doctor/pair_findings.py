@@ -1,7 +1,5 @@
 """Finds the partners whose records stop or disagree, and the steps that are missing before calls are compared."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ledgerd.doctor.answers import Answers, NodeAnswers

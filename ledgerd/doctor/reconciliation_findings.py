@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

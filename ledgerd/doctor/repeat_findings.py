@@ -1,7 +1,5 @@
 """Reports the calls that count twice, because two nodes or agents of a member have recorded them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ledgerd.base.runtime.clock import format_time

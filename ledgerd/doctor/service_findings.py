@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Check it".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

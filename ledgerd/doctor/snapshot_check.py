@@ -7,8 +7,6 @@ transactions, the settlement databases and the files of statements.
 Source: docs/operate/snapshots.md, "Check a snapshot".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import closing, suppress

@@ -3,8 +3,6 @@
 Source: docs/operate/availability.md, "Monitor it".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final

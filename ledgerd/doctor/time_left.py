@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "Run the doctor".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS

@@ -1,7 +1,5 @@
 """Finds the votes that await the members whose nodes were examined."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ledgerd.doctor.answers import Answers

@@ -3,8 +3,6 @@
 Source: docs/operate/workers.md, "Monitor them".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator
 from pathlib import Path

@@ -5,8 +5,6 @@ A decision has the complete new rules and the chain's next number, so only one o
 Source: docs/operate/members.md, "Several changes at once".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Describes proposals and decisions in words, for those who sign them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Change the rules".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, get_type_hints

@@ -3,8 +3,6 @@
 Source: docs/operate/members.md.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

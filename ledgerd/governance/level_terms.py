@@ -6,8 +6,6 @@ by their form alone.
 Source: docs/spec/rules.md, "Service levels".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from decimal import Decimal
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Pending changes".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Source: docs/spec/rules.md, "Names and units".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches

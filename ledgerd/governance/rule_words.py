@@ -1,7 +1,5 @@
 """Explains a written rule in words: its condition, and what happens to calls that lack its fields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from typing import Final

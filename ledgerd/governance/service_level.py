@@ -3,8 +3,6 @@
 Source: docs/spec/rules.md, "Service levels".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from decimal import Decimal

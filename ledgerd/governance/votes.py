@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "See members and votes".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

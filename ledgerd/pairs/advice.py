@@ -3,8 +3,6 @@
 Source: docs/operate/pairs.md, "Alerts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Opens the links that records have under an agreement between two carriers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import compress
 from operator import not_

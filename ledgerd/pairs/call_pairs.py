@@ -5,8 +5,6 @@ first paired by those, and only the rest by their setup. One byte of a number pr
 must also agree in a time or a duration, as closely as the other pairs do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median_low
 from typing import Final, NamedTuple

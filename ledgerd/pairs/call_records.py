@@ -1,7 +1,5 @@
 """Reads what a comparison needs of a member's records, and finds those whose links are meant for one other member."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ For each part of the day, the offset is used on which most pairs agree. This cov
 another time zone and the end of summer time.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

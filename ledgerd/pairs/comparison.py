@@ -9,8 +9,6 @@ Invariants:
 Source: docs/operate/pairs.md, "Outcomes".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Counts the outcomes of compared calls, and describes them, as one of the two members sees them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Honest members cause such records: a trunk lacks an address, a second node lacks
 Call-ID. A call with a look-alike is never called missing.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -7,8 +7,6 @@ fits more than one explanation is unknown.
 Source: docs/operate/pairs.md, "Where packets were lost".
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ledger.cdr import Observer

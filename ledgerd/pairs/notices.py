@@ -6,8 +6,6 @@ notice, so each has the same number of slots, which only the partner can read an
 Source: docs/spec/protocol.md, "Pair links".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ module needs about a hundred SQL statements however few the calls are, which is 
 Source: docs/settle/partners.md, "Follow the calls".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The limits and scores by which two records count as one call, in ``pairing`` and in the comparison of files."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.util.time_units import DAY_MS

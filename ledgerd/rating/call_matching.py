@@ -8,8 +8,6 @@ The results are SQL tables: ``pair`` has the row numbers ``ours`` and ``theirs``
 calls may differ. ``ours_twice`` and ``theirs_twice`` have the rows that repeat another row.
 """
 
-from __future__ import annotations
-
 from itertools import product
 from typing import TYPE_CHECKING, Final
 

@@ -3,8 +3,6 @@
 Reliable pairs are calls with the same Call-ID, or else calls to rarely called numbers or of equal length.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

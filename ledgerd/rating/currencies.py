@@ -5,8 +5,6 @@ Closed statements are rounded by this table whenever they are read, so changing 
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

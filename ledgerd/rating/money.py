@@ -3,8 +3,6 @@
 Each total is rounded half up, and so is each price of a call unless an agreement says otherwise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from itertools import cycle, islice

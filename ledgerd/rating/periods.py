@@ -1,7 +1,5 @@
 """Billing periods: their names, the billing cycles, and the time zone in which their days begin."""
 
-from __future__ import annotations
-
 import re
 from calendar import monthrange
 from collections.abc import Collection, Iterator, Mapping

@@ -6,8 +6,6 @@ apply. A code that the deck does not list is closed by a complete deck, and left
 Source: docs/settle/rates.md, "How decks combine".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, Protocol
 

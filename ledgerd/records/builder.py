@@ -3,8 +3,6 @@
 No I/O, and no randomness except in ``fresh_salts``. Quantities are integers whose names end with the unit.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ known.
 Source: docs/reference/quality.md, "Methods".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

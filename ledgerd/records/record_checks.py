@@ -4,8 +4,6 @@ Every node applies the same checks, and one invalid record makes its whole trans
 "Transaction". The record window is how long after its end a call can be recorded, 35 days by default.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

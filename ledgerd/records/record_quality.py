@@ -7,8 +7,6 @@ quality, and a warning says why. This uses the chain's own rules, so no node ref
 No I/O. Quantities are integers whose names end with the unit.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -6,8 +6,6 @@ the call is written as a new document, which replaces the platform's in spool, v
 Source: docs/operate/privacy.md, "Sensitive calls".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 No I/O. Quantities are integers whose names end with the unit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Read the chain".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

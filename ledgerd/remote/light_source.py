@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Light clients".
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from consensus.voting_set_proof import VotingProof

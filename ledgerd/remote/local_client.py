@@ -1,7 +1,5 @@
 """The API client for threads of the process that serves the API."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterator
 from concurrent.futures import CancelledError

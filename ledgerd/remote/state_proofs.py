@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Following the voting sets"; docs/develop/api.md, "Governance".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ Merkle tree. A witness is an independent server that cosigns it, after a proof t
 Source: C2SP tlog-witness, "add-checkpoint"; docs/audit/transparency-log.md.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Sequence
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Finds the directory of the carrier or node. Every command imports this module, so it imports nothing heavy."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ For trials, demonstrations and tests on one machine. A real network is founded b
 keys: docs/start/join.md, "Found a chain".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

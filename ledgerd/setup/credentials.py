@@ -1,7 +1,5 @@
 """The keys, secret, certificate and tokens of a new carrier or node, as contents by path. Nothing is written here."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address

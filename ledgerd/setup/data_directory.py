@@ -12,8 +12,6 @@ cannot write beside the keys. The permit is written first, so a crash between th
 Source: docs/operate/node.md, "Missing data".
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Source: docs/start/install.md, "Development".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from pathlib import Path
 

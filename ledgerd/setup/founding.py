@@ -3,8 +3,6 @@
 Source: docs/start/join.md, "Found a chain".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path

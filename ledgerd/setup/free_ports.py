@@ -1,7 +1,5 @@
 """Finds ports for test networks, which several processes may set up at the same time."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

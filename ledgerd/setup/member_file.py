@@ -3,8 +3,6 @@
 Source: docs/start/join.md, "Create your node".
 """
 
-from __future__ import annotations
-
 import re
 from hashlib import sha256
 from pathlib import Path

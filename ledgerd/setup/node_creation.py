@@ -6,8 +6,6 @@ replaced. ``node.toml`` comes last and marks the directory as complete, so an in
 Source: docs/start/join.md, "Create your node".
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The command: runs each part in a process of its own and shows what they measured."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

@@ -3,8 +3,6 @@
 The two share the cores, so their CPU times can be compared, and their rates only roughly.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 from collections.abc import Callable, Sequence

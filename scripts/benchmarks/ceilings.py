@@ -3,8 +3,6 @@
 Every other figure is shown as a ratio to these, measured in the same run: machines differ, and so do hours.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The JSON file of a run: each figure under its key, and under ``runs`` how each module was measured."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -1,7 +1,5 @@
 """Lets the current benchmarks run on an earlier release, in which some modules had other names."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Figures, and the tables that show them."""
 
-from __future__ import annotations
-
 import statistics
 
 import msgspec

@@ -1,7 +1,5 @@
 """The size of a run: the full one, or with ``--smoke`` the smallest that still goes through every step."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

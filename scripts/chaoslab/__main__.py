@@ -1,7 +1,5 @@
 """Inject random faults into a network of real nodes, and check that no acknowledged record is lost."""
 
-from __future__ import annotations
-
 import argparse
 import secrets
 from pathlib import Path

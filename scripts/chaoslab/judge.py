@@ -1,7 +1,5 @@
 """What must hold while everything goes wrong: one history, no honest node accused, every promise kept."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

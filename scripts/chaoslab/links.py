@@ -3,8 +3,6 @@
 What TCP makes of packets that are lost is that bytes come later, so that is what a lossy link does here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

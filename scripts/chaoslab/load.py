@@ -1,7 +1,5 @@
 """Members that hand in records all the time, and remember what they were promised."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

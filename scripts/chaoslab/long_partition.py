@@ -1,7 +1,5 @@
 """A partition that outlasts a transaction: every call that a node has acknowledged must still reach the chain."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A node with what it stands on: a clock that can be wrong, a disk that can be full or torn, a process to be killed."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Members that join the network and leave it again, under load, by the commands that their operators type."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -3,8 +3,6 @@
 The same seed gives the same plan on any machine. How the nodes take it depends on the moment, as everywhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """An earlier release that is installed in a folder: it founds the network, and runs nodes that are then upgraded."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """One run: a network, its load, waves of faults with a calm after each, and the audit at the end."""
 
-from __future__ import annotations
-
 import heapq
 import json
 import time

@@ -1,7 +1,5 @@
 """Run real nodes over emulated wide-area links, upgrade them in turn, and then inject random network faults."""
 
-from __future__ import annotations
-
 import argparse
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """The faults of a wide-area network, drawn from a seed, and what they do to the links."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

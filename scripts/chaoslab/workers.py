@@ -4,8 +4,6 @@ The statements must equal both the model and those of a single process. After ea
 obstacles unless it has the model's amount. One worker has no rates, and the carrier must finally pass its audit.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

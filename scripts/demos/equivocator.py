@@ -10,8 +10,6 @@ It refuses to start on a chain of which any founder's endpoint, or any of its ow
 what it does gets its member struck.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

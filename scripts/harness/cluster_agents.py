@@ -1,7 +1,5 @@
 """Adds agents to a test network."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

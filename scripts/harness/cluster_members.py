@@ -1,7 +1,5 @@
 """Adds a member to a test network."""
 
-from __future__ import annotations
-
 from ledger.crypto import PrivateKey
 from ledgerd.base.runtime.keyfile import write_private
 from ledgerd.setup.cluster import GRID_ZONES, Cluster, ClusterNode, node_toml, write_node_directory

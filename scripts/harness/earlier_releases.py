@@ -1,7 +1,5 @@
 """Installs earlier releases from the history of this repository, for upgrade tests and benchmarks."""
 
-from __future__ import annotations
-
 import io
 import re
 import subprocess

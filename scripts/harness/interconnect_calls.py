@@ -3,8 +3,6 @@
 It knows which CDRs are of one call, and uses none of the code that pairs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random

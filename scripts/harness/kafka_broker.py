@@ -3,8 +3,6 @@
 Its jars are in ``.venv/kafka``, where ``./scripts/test --system`` puts them, or in KAFKA_JARS.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

@@ -1,7 +1,5 @@
 """Prepares a recording for ``line_recorder``, and reports on it with coverage.py. Run by ``./scripts/coverage``."""
 
-from __future__ import annotations
-
 import marshal
 import os
 import sys

@@ -3,8 +3,6 @@
 For demonstrations, benchmarks and tests.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Runs mutmut over the code that computes amounts or keeps a chain safe, for ``scripts/mutate``."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """Network namespaces without names, so that nothing of them is left once their last process has ended."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

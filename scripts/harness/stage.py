@@ -1,7 +1,5 @@
 """What the demonstration and the scenario have in common: a clock on the screen, steps that must hold, a clean end."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

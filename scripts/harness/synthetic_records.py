@@ -7,8 +7,6 @@ exponential with a mean of three minutes, a quarter of the answered calls has no
 Only integers: the exponential distribution is a table of values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from random import Random

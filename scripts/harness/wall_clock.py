@@ -5,8 +5,6 @@ It imports nothing of the project, for it runs a program that may be an earlier 
     python -P wall_clock.py FILE COMMAND ARGUMENTS...
 """
 
-from __future__ import annotations
-
 import mmap
 import runpy
 import struct

@@ -4,8 +4,6 @@ The shell finds a small stand-in under each command's name. It hands its argumen
 this process, which runs the installed command as a copy. The stand-in passes on signals, and ends as the copy does.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -4,8 +4,6 @@ A copy is the child of a keeper, which stands in for the process that asked for 
 ends when that process does.
 """
 
-from __future__ import annotations
-
 import _socket
 import gc
 import json

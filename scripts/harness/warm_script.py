@@ -3,8 +3,6 @@
 Those become children of the script, so it waits for them, signals them and reads their CPU time as it does any other's.
 """
 
-from __future__ import annotations
-
 import _posixsubprocess
 import atexit
 import ctypes

@@ -4,8 +4,6 @@ To import it costs a second of CPU time, and the tests start hundreds of nodes. 
 other: it has a session of its own, is killed as any other, and nothing of a run is in it yet.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import json

@@ -1,7 +1,5 @@
 """Adds workers to a carrier with the commands of the manual, and runs ``ledgerd serve`` as a process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

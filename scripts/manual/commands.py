@@ -1,7 +1,5 @@
 """The reference of the commands, from the definitions that also make ``--help``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from importlib import import_module

@@ -5,8 +5,6 @@ interrupts a paragraph or an item follows one with several blocks. In a table, i
 in a code span.
 """
 
-from __future__ import annotations
-
 import re
 
 from markdown_it import MarkdownIt

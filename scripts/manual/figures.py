@@ -1,7 +1,5 @@
 """The tables of the README and the benchmarks page, from the file that ``./scripts/bench --published`` writes."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from pathlib import Path

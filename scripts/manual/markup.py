@@ -1,7 +1,5 @@
 """Converts help texts and docstrings to Markdown."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ A collector yields the name, kind, labels and help of each metric even where it 
 placeholder instead of a service. The tests of each service compare these tables with a real scrape.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterable

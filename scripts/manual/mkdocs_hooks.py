@@ -1,7 +1,5 @@
 """What MkDocs needs beyond mkdocs.yml: navigation, generated pages, files from outside docs/, and diagrams."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

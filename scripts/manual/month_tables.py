@@ -1,7 +1,5 @@
 """The measured jobs of the large month, and the sizing that is calculated from them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The tables of configuration options, from the fields of ``NodeConfig`` and ``AgentConfig``."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -1,7 +1,5 @@
 """Reads the schema of an SQLite or DuckDB file, in a layout that does not depend on how its statements were typed."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

@@ -3,8 +3,6 @@
 A file has one or more sections. Every store has the first. It has each of the others either completely or not at all.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Callable

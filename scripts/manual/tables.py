@@ -1,7 +1,5 @@
 """Regenerates the tables in the manual's pages. They are committed, so that they can be read without the site."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import Path

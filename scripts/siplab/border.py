@@ -1,7 +1,5 @@
 """A carrier as others see it: a Kamailio with its rtpengine, and the phones of its customers behind it."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import subprocess

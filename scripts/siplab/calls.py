@@ -1,7 +1,5 @@
 """The calls that the lab makes, and what is known of each besides its CDR."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

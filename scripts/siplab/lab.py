@@ -1,7 +1,5 @@
 """Bring the lab up, make the calls, see every CDR delivered, take everything down again."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import http.client

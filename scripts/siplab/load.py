@@ -1,7 +1,5 @@
 """Many short calls from SIPp through Kamailio, for load: each with a Call-ID and tag that are known beforehand."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ RTP and RTCP as in RFC 3550. The payload is G.711 A-law silence: the lab is abou
 nobody listens. Losses are made by not counting packets that arrived, so that one direction can be bad on purpose.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import struct

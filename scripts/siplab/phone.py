@@ -1,7 +1,5 @@
 """baresip as a caller: a phone that is not ours, with RTCP that is not ours."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import socket

@@ -4,8 +4,6 @@ The namespaces have no names, so nothing of them is left when the last program i
 network of this machine is not touched.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

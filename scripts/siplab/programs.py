@@ -1,7 +1,5 @@
 """The programs of the lab: which are missing, on which ports they run, and that every one of them is ended."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -4,8 +4,6 @@ It stands between a user agent and rtpengine, in both directions, and is the add
 seeded, so that a call can be made again just as bad.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import dataclass

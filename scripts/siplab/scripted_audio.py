@@ -4,8 +4,6 @@ It is cheap enough for dozens of calls at once: nothing waits for packets. They 
 times that the kernel noted, so a busy machine does not add to the delay and jitter that the phone reports either.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

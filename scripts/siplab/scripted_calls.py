@@ -1,7 +1,5 @@
 """Calls between two phones that follow a script, so that what each side heard is known."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

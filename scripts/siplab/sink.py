@@ -1,7 +1,5 @@
 """A place for CDRs to go when no node is at hand: takes what Kamailio posts, prints it, keeps it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

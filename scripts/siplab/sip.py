@@ -4,8 +4,6 @@ Requests are sent again until answered; dialogs keep their route set and remote 
 no re-INVITE: the lab does not make such calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

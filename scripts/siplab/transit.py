@@ -1,7 +1,5 @@
 """A carrier between others that is no member, and not honest: it changes callers, keeps calls, and forges some."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """Whether each call went as planned, and has the CDR that it must have."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TextIO
 

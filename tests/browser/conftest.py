@@ -3,8 +3,6 @@
 Playwright's coroutines, not its blocking calls: those keep an event loop running under every later test.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Opens the views of the explorer in a browser, and measures their contrast."""
 
-from __future__ import annotations
-
 from playwright.async_api import Page, expect
 
 from tests.browser.kit import DevNode

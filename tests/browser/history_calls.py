@@ -1,7 +1,5 @@
 """Calls of one person on a development node, and their receipts, for the tests of the call history."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass

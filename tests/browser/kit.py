@@ -1,7 +1,5 @@
 """Runs a development node as a real process for the explorer's tests."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Three carriers with real nodes, agents and settlement services, and last month's calls through all three."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -3,8 +3,6 @@
 They relay what two pages say to each other. The real ones are in the test with two carriers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Two analysts agree on terms in their browsers. Node, agent and settlement service run separately."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """The page of a call names one-way audio and dead air, and the Quality page lists the worst calls of each band."""
 
-from __future__ import annotations
-
 import time
 
 from playwright.async_api import Page, expect

@@ -1,7 +1,5 @@
 """The whole way of a browser user: a key, its admission, a WebRTC call, its record final, the proof in the page."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The calls that a browser keeps: each with a receipt that the page checks, in files that go to other devices."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Records made of getStats(): every one holds under the rules of a chain, and what is rated is rated exactly."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

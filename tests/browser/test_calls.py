@@ -1,7 +1,5 @@
 """Calls, their quality, and two records side by side, as an analyst or an operator uses them."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

@@ -1,7 +1,5 @@
 """The explorer in a real browser: correct figures, escaped text and accessibility."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

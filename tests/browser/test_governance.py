@@ -1,7 +1,5 @@
 """The Governance page of a plain node and of the service."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """What the telephone in the browser needs of a node: the link, an account at the SIP proxy, and receipts of calls."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from urllib.parse import urlsplit

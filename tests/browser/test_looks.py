@@ -1,7 +1,5 @@
 """The explorer on a phone, at 200 % zoom, in dark mode, by keyboard and in other locales."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The explorer's modules reproduce ``tests/vectors``: encoding, hashes, signatures and trees."""
 
-from __future__ import annotations
-
 import json
 
 import pytest_asyncio

@@ -1,7 +1,5 @@
 """Three carriers settle a month in their browsers. beta carries alpha's calls to gamma."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

@@ -1,7 +1,5 @@
 """Searching a carrier's own calls by number needs a token, and leaves no number in a log."""
 
-from __future__ import annotations
-
 import csv
 import re
 import time

@@ -1,7 +1,5 @@
 """The page "My number": a key, its certificate, a call that is refused, and the receipt of another one."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The pages of a partner without ledgerd show no comparison with records that do not exist."""
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime, time, timedelta
 

@@ -1,7 +1,5 @@
 """An analyst of a carrier's service, from an invitation to a payment. Beta runs its service; gamma is down."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

@@ -1,7 +1,5 @@
 """The page Phone in two browsers: calls, who vouches for a caller, and what people read when something is missing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Calls of browsers through a real proxy and relay: with an ordinary telephone, and with one another."""
 
-from __future__ import annotations
-
 import http.server
 import threading
 from collections.abc import Iterator

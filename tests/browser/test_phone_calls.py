@@ -1,7 +1,5 @@
 """Two people call each other from browsers, each a customer of a carrier with its own node, Kamailio and rtpengine."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """Modules of the page Phone that work without a node: JsSIP as it is bundled, numbers as people type them."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

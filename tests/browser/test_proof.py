@@ -1,7 +1,5 @@
 """Checking a receipt in the explorer against a trusted source."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 from pathlib import Path

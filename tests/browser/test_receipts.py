@@ -1,7 +1,5 @@
 """Receipts in the browser: the verdict, and the place of what fails, are those of ledger-verify."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """An analyst checks an invoice on the page of ``ledgerctl web``, corrects it, and downloads a dispute package."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

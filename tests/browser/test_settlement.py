@@ -1,7 +1,5 @@
 """The settlement pages with a day of generated calls, and their empty states."""
 
-from __future__ import annotations
-
 import csv
 import re
 import time

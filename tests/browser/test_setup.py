@@ -1,7 +1,5 @@
 """The browser that the other tests here rely on does what they rely on."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.async_api import Page
 

@@ -1,7 +1,5 @@
 """Two ends of a call sign one record of it; what came out is checked by the Python client, not by the page."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The function in docs/connect/streaming.md, in a browser: what it posts is the session that the viewer had."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A streaming session in the explorer: what was shown, its stalls, and how good it was."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

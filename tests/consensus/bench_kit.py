@@ -1,7 +1,5 @@
 """Engines and chains for the tests of consensus: stand-in signatures, memory stores, no network."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.engine import Engine

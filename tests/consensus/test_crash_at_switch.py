@@ -1,7 +1,5 @@
 """A node that crashes at any write during a rule change recovers, and reaches the same result."""
 
-from __future__ import annotations
-
 from consensus.engine import Engine
 from consensus.rows import read_block, read_final_id
 from ledger.genesis import chain_id_of

@@ -1,7 +1,5 @@
 """An engine recovers from a lost block that was not final, and reports what it cannot read."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.block import block_id_of

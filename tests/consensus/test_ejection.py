@@ -1,7 +1,5 @@
 """A producer that signs conflicting votes is accused in a block, ejected at an election, and can be readmitted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

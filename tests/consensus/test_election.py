@@ -1,7 +1,5 @@
 """An election gives the seats to the candidates with the most delegated weight."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import MappingProxyType
 

@@ -1,7 +1,5 @@
 """A single engine: which input it accepts, when it seals and votes, and the order of its writes."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.engine import CONNECTED_SLOTS, RESEND_SLOTS

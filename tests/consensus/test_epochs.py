@@ -1,7 +1,5 @@
 """A block's slot and epoch determine the counts of missed slots, elections, ejections and voting sets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

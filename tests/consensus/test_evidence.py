@@ -1,7 +1,5 @@
 """Conflicting signatures yield evidence in any order, and honest ones never do. Evidence is kept until settled."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A final block is always readable, and is reported as final once that is on disk."""
 
-from __future__ import annotations
-
 from ledger.storage.store import WriteBatch
 from tests.ledgerd.audit.chains import Cluster, Peer, fill, make_genesis
 

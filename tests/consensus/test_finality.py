@@ -1,7 +1,5 @@
 """A certificate justifies its target, and makes its source final only if their heights are consecutive."""
 
-from __future__ import annotations
-
 from consensus.votes import BranchFinality, Link, makes_final
 from tests.consensus.bench_kit import ZERO, point
 

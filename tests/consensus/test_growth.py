@@ -1,7 +1,5 @@
 """Finality continues under load while the members change the number of producers from 4 to 7, 21, 7 and 4."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import pairwise
 

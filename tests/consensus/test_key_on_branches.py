@@ -1,7 +1,5 @@
 """A key that belongs to different members on two branches is valid on both, whichever has the node's head."""
 
-from __future__ import annotations
-
 from consensus.engine import Engine
 from consensus.engine_output import MessageVerdict
 from ledger.block import Block, block_id_of

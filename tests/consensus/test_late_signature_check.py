@@ -1,7 +1,5 @@
 """No block enters the tree without a check of its producer's signature."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

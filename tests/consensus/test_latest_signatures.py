@@ -1,7 +1,5 @@
 """A node remembers each key's highest vote and latest header, including the votes in certificates."""
 
-from __future__ import annotations
-
 from consensus.signing_permissions import LatestSignaturesByKey
 from consensus.votes import Link, VotingSet
 from ledger.block import SealedHeader

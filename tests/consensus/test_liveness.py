@@ -1,7 +1,5 @@
 """No pending transaction halts the chain or makes a healthy node report that it is stalled."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.engine import STALL_SLOTS

@@ -1,7 +1,5 @@
 """A block with an unknown parent is held until the parent arrives, within limits on number and size."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.tree import ORPHANS_BYTES_MAX, ORPHANS_MAX, Orphans

@@ -1,7 +1,5 @@
 """The position of a final block, derived from a few headers, equals that stored by a node with all blocks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -1,7 +1,5 @@
 """After a stop or a crash, an engine resumes from exactly the state in its store."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.engine import Engine

@@ -1,7 +1,5 @@
 """A time is confirmed by f + 1 other voters who have recently reported one within 30 seconds of it."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """A key that may have lost its signing history waits until it can sign safely, and no longer."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A change of rules loses no valid transaction, and only a quorum can make it stop a node."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A rule change waits for a quorum that supports it. Nodes that do not support it then stop."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.engine import Engine

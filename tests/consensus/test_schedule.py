@@ -1,7 +1,5 @@
 """The schedule gives all producers equally many slots, in an order that depends only on seed and epoch."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

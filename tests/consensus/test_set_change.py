@@ -1,7 +1,5 @@
 """The voting set changes under load by a joint quorum, after elections, key rotations and ejections."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.epochs import voting_sets

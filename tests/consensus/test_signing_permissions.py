@@ -1,7 +1,5 @@
 """With its peers' reports, a producer whose store is lost or rolled back never signs conflicting messages."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable
 from random import Random

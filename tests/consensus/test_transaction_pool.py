@@ -1,7 +1,5 @@
 """The pool selects pending transactions for blocks, and keeps duplicates until their records are final."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Fork choice prefers the justified branch, then the longest, the earliest slot and the lowest id."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from consensus.recovery import genesis_node

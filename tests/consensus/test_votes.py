@@ -1,7 +1,5 @@
 """Votes obey rules V1 (higher targets) and V2 (no lower sources), and a certificate needs a quorum of them."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The command ``./scripts/fuzz``."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """Fuzz targets for the documents of SIP platforms, phones and players, up to the built record."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import random

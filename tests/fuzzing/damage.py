@@ -1,7 +1,5 @@
 """Damages good inputs in the ways that parsers are known to fail at."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Final

@@ -3,8 +3,6 @@
 Checksums are recomputed after each mutation, as a forger would.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import struct

@@ -1,7 +1,5 @@
 """Parsers of invitations: the code, a guest's request and the inviter's reply."""
 
-from __future__ import annotations
-
 import io
 from functools import cache
 

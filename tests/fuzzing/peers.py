@@ -1,7 +1,5 @@
 """Fuzz targets for peer input: frames, their encrypted payloads, blocks and transactions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from functools import cache, partial

@@ -4,8 +4,6 @@ Each input is written down before the parser gets it. So it is known even if the
 own, never ends, or wants more memory than there may be.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Fuzz targets for STIR: signatures, certificates and revocation lists."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from contextlib import suppress

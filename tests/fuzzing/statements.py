@@ -1,7 +1,5 @@
 """The verifier of statements, with a damaged archive and with damaged files in an intact one."""
 
-from __future__ import annotations
-
 import io
 from functools import partial
 from zipfile import ZipFile

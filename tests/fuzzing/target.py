@@ -1,7 +1,5 @@
 """A parser that is to be tried, and how it is tried."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

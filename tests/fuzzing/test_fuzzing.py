@@ -1,7 +1,5 @@
 """Runs every fuzz target on some mutated inputs, and on the inputs that once made it fail."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Fuzz targets for HTTP requests from proxies and browsers, and for nodes' responses."""
 
-from __future__ import annotations
-
 import csv
 import json
 from functools import cache

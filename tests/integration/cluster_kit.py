@@ -1,7 +1,5 @@
 """A cluster of real ``ledgerd`` processes for tests, and signed transactions to feed it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import time

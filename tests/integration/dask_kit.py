@@ -1,7 +1,5 @@
 """A Dask cluster of processes: a scheduler and two workers on loopback."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """PostgreSQL and MariaDB on this machine, for tests: each in a folder of its own, on a socket and a loopback port."""
 
-from __future__ import annotations
-
 import copy
 import os
 import shutil

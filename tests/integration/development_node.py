@@ -1,7 +1,5 @@
 """Runs ``ledgerd --dev`` for tests, as somebody does who tries the program."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The commands that the documents say to type, and those of them that cannot be typed in a test."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What goes wrong around real nodes: links that are cut, disks that fill up, members that lie, clients of nonsense."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

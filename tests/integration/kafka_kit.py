@@ -1,7 +1,5 @@
 """A Kafka broker that also has TLS, a password and access rules."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final

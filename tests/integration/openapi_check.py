@@ -1,7 +1,5 @@
 """Holds real answers against the OpenAPI document: enough of JSON Schema for what that document uses."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -4,8 +4,6 @@ No release of Debian has OpenSIPS: tests that need it are skipped where it is no
 folder of its modules where that is not the packages' own.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

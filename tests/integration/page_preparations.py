@@ -1,7 +1,5 @@
 """Prerequisites of individual sections of the manual, beyond those in ``typing_desk``."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

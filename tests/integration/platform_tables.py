@@ -3,8 +3,6 @@
 All have an answered call of 61 seconds from CALLER to CALLEE, begun at ANSWER_S or some seconds before, and a busy one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs Kamailio with the configuration in docs/kamailio, rtpengine, two phones and a CDR receiver."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """Something between a client and a node that fails as networks and proxies do."""
 
-from __future__ import annotations
-
 import http.client
 import http.server
 import ssl

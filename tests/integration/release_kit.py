@@ -3,8 +3,6 @@
 A release that has just been unpacked has no bytecode. Nodes that started together would each compile all of it.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

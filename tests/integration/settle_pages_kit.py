@@ -1,7 +1,5 @@
 """The settlement service's responses to pages, for a member that has sent no messages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """A node as a proxy sees it when it asks about calls: it answers as a test wants it to, or not at all."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """Runs a document's commands unchanged in a shell."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """The environment for the manual's commands: a node, an agent and the files that the pages mention."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Lists what an OpenAPI document promises: routes, parameters, statuses, and fields with their types and values."""
 
-from __future__ import annotations
-
 import json
 from functools import reduce
 from operator import getitem

@@ -6,8 +6,6 @@ shows is listed. To record a release, run this in its working copy:
     PYTHONPATH=scripts python -m tests.interface.snapshot tests/interface/released.json
 """
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import json

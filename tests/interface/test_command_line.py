@@ -1,7 +1,5 @@
 """The help shows only present names and working examples, and released command lines are still accepted."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

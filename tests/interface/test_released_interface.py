@@ -1,7 +1,5 @@
 """Programs that follow the last release's manual keep working: nothing it shows disappears, nothing new is required."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Finds the pages of the manual by name, in whichever section they are."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from functools import cache

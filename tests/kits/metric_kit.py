@@ -1,7 +1,5 @@
 """Metrics as Prometheus reads them, for tests of their names, tables, rules and panels."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What the system says of processes. They and their threads may end while it is read."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

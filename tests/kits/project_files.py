@@ -1,7 +1,5 @@
 """Lists the project's files, and the anchors in its documents."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compares the SQL stores in a directory with the files in ``docs/develop/schemas``."""
 
-from __future__ import annotations
-
 from difflib import unified_diff
 from pathlib import Path
 from typing import NamedTuple

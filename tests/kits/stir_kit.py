@@ -1,7 +1,5 @@
 """An authority for tests that issues certificates for signing calls (STIR), and revokes them."""
 
-from __future__ import annotations
-
 import datetime as dt
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Certificates for tests: signed by themselves or an authority, for any name and time."""
 
-from __future__ import annotations
-
 import datetime as dt
 import ipaddress
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Waits for conditions. The timeout only guards against hangs; no test asserts a speed."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

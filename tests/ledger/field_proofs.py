@@ -1,7 +1,5 @@
 """Proves one field of a private part from which nothing was erased."""
 
-from __future__ import annotations
-
 from ledger import merkle
 from ledger.commitment import PRIVATE_FIELDS, PrivatePart, field_leaf
 from ledger.errors import FieldError

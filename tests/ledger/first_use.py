@@ -3,8 +3,6 @@
 This is a separate program because a failure crashes the process.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 

@@ -1,7 +1,5 @@
 """Valid sample values for the ledger's tests, and strategies for random values of any protocol type."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum
 from functools import cache

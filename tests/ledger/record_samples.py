@@ -1,7 +1,5 @@
 """Call records of every quality method that are valid under the released rules, and slightly altered ones."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Records of streaming sessions that are valid under the released rules, for every kind of delivery and rating."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

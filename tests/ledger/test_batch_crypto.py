@@ -1,7 +1,5 @@
 """Batch hashing and encryption give the results of the libraries for each value."""
 
-from __future__ import annotations
-
 import hmac
 from hashlib import sha256
 

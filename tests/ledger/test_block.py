@@ -1,7 +1,5 @@
 """Blocks: ids, roots, bitmaps, sums."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 import msgpack

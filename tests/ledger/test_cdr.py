@@ -1,7 +1,5 @@
 """The call record: bounds of every field, the keys that identify it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

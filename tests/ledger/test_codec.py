@@ -1,7 +1,5 @@
 """Each value has one encoding, and invalid bytes raise only the project's own errors."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tracemalloc

@@ -1,7 +1,5 @@
 """The private part: seven salted leaves, each provable alone."""
 
-from __future__ import annotations
-
 import msgpack
 import msgspec
 import pytest

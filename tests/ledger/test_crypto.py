@@ -1,7 +1,5 @@
 """Hashes with tags, keys and signatures: against a second implementation and known answers."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from hashlib import sha256, sha512
 

@@ -1,7 +1,5 @@
 """Only small transactions that consist entirely of emergency calls have priority."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

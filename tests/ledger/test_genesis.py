@@ -1,7 +1,5 @@
 """A genesis file round-trips through JSON, determines the chain id, and is rejected if it is inconsistent."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

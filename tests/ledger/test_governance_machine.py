@@ -1,7 +1,5 @@
 """State invariants hold after any sequence of governance payloads and elections."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Governance transactions in a block apply in order, need an authorised key, and are limited in number."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The published vectors can be verified with hashlib, hmac, msgpack and ecdsa, without the project's code."""
 
-from __future__ import annotations
-
 import hmac
 import json
 from hashlib import sha256

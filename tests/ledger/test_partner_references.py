@@ -1,7 +1,5 @@
 """Both partners read the same call from a partner reference. A third member learns nothing from it."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Readable JSON round-trips every value, and identifies every invalid field."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Edge cases of ECDSA, on which all nodes must agree whichever version of OpenSSL they have."""
 
-from __future__ import annotations
-
 import random
 
 import ecdsa

@@ -1,7 +1,5 @@
 """Messages name settings and commands as data wherever a page can show them."""
 
-from __future__ import annotations
-
 import ast
 import pickle
 import re

@@ -1,7 +1,5 @@
 """A transaction's signature covers its id, the id covers its envelope, and all fields are bounded."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -5,8 +5,6 @@ the voting set. Quorums, the guard, what a certificate proves, which sets must s
 the code that nodes run. Restated is that a change waits while another is pending at the parent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum

@@ -5,8 +5,6 @@ Nothing is cut off: an exploration ends because there is no new state, because a
 ``TooLarge``, which is a failure and not a result.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Hashable, Iterable, Iterator
 from contextlib import contextmanager

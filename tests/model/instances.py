@@ -4,8 +4,6 @@
 counterexample.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass

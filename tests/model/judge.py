@@ -4,8 +4,6 @@ The models count votes and heights. Here blocks have ids, votes lie in a VotePoo
 as nodes do it. Only the rule for the voting sets comes from the models, as it may be the one that is broken.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from hashlib import sha256
 

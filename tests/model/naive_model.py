@@ -6,8 +6,6 @@ the other chain only where that is strictly longer, and never leaves a block tha
 it is does not matter, for slots may stay empty, and messages are late. This is generous to the rule, and it fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -22,8 +22,6 @@ asked at once, and would be below any change scheduled later: it need not be rem
 ``test_reductions.py`` holds all of this against ``votes_model``, which does without it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache, cached_property
 from itertools import product

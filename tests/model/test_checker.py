@@ -1,7 +1,5 @@
 """The checker itself, on graphs whose answers are known."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The rules hold in every state, breaking any rule is detected, and each counterexample is real."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

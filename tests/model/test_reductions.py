@@ -1,7 +1,5 @@
 """The reduced models are equivalent, state by state, to the full ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.model.chains import Instance, Rules, Second, Signers, without_v2

@@ -1,7 +1,5 @@
 """A key never seals two blocks for one slot, whenever it seals early and whatever its disk has after a start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

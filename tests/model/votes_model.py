@@ -19,8 +19,6 @@ earlier it could only carry fewer certificates, as those never go away.
 vote is sent first: a vote that was seen, and the guard from before it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import Enum
 from functools import cache, cached_property

@@ -1,7 +1,5 @@
 """Nodes that gossip over an in-memory network on a virtual clock: delay, reorder, loss by reconnection."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from ledger.crypto import PrivateKey
 from ledger.state_entries import KeyEntry
 from p2p.handshake import Handshake, NonceMemory, Side

@@ -1,7 +1,5 @@
 """An example of every peer message, and the test vectors generated from them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.snapshot_reader import Section

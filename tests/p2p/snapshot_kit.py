@@ -1,7 +1,5 @@
 """A node that joins from a snapshot and the peers that serve it, on a virtual clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Peers exchange reports on connecting and periodically, and estimate clock skew net of network delay."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

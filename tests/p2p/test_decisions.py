@@ -1,7 +1,5 @@
 """Decisions are sent on connecting, when new and periodically, but only to peers that support the message."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """A handshake or tunnel that cannot be completed ends with the error that the transport expects."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Gossip delivers every transaction to every node about once, and blocks wait for their transactions."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

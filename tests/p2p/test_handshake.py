@@ -1,7 +1,5 @@
 """The handshake: both sides prove membership, or the connection ends with a reason."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Each peer message has one encoding, and any other bytes raise EncodingError."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from pathlib import Path

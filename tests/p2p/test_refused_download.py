@@ -1,7 +1,5 @@
 """Sync abandons a download once the engine has refused one of its blocks."""
 
-from __future__ import annotations
-
 from p2p import limits
 from p2p.messages import GetHeaders
 from tests.p2p.test_sync import A, B, Bench, Chain, bodies_of, chain_of, headers_of

@@ -1,7 +1,5 @@
 """Every queued message arrives whole and once, and a vote is written before any bulk."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Gossip among current peers: what is pushed, requested, forwarded and sealed, depending on their links."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

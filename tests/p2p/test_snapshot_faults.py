@@ -1,7 +1,5 @@
 """A joining node rejects malformed snapshots, and finishes with another peer if one fails."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

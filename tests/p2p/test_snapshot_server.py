@@ -1,7 +1,5 @@
 """A snapshot server limits its peers and its rate, and closes snapshots that nobody reads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

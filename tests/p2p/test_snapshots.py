@@ -1,7 +1,5 @@
 """A node that joins from a snapshot gets a correct and complete state, despite dishonest peers and crashes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

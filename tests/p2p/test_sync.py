@@ -1,7 +1,5 @@
 """Sync fetches headers first from several peers, tolerates dishonest ones, and reports its true progress."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Traffic is counted by direction and message type, and only loopback addresses count as local."""
 
-from __future__ import annotations
-
 import pytest
 
 from p2p.addresses import is_remote

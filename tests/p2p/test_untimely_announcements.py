@@ -1,7 +1,5 @@
 """Notices and call-key certificates that an honest peer may forward too early or too late are ignored."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A peer that wastes more than its allowance of this node's time is paused."""
 
-from __future__ import annotations
-
 from p2p import limits
 from p2p.peer_scores import WastedTime
 

@@ -1,7 +1,5 @@
 """Remembers the results of pure functions that tests call again and again. Load it before the code under test."""
 
-from __future__ import annotations
-
 from functools import cache, lru_cache, wraps
 
 import typer.testing

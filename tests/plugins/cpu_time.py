@@ -3,8 +3,6 @@
 A test's time includes the processes that it starts. Fixtures that several tests share are counted separately.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import time

@@ -3,8 +3,6 @@
 Reading is a pure function of the file, its name, the job and the present year. Refusals are not remembered.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import sys

@@ -1,7 +1,5 @@
 """Keeps the temporary files of some tests on a disk, while ./scripts/test keeps the others in memory."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Generator
 from pathlib import Path

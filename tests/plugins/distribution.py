@@ -1,7 +1,5 @@
 """Distributes tests among workers."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from xdist.scheduler import LoadGroupScheduling

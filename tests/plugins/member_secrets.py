@@ -3,8 +3,6 @@
 They are the keys of the router's short hashes, so random ones would let other CDRs collide in each run.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Generator
 from functools import partial

@@ -1,7 +1,5 @@
 """Starts the processes that read files as copies, except in tests marked ``cold_readers``. See ``warm_readers``."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Skips the ``system`` tests whose programs are missing, and ends a run with a list of what it has not tested."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections import Counter, defaultdict

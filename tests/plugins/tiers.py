@@ -3,8 +3,6 @@
 Source: docs/develop/testing.md, "Test tiers".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

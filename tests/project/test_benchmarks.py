@@ -1,7 +1,5 @@
 """The benchmarks' arithmetic, records and command line. Their measurements are not checked."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

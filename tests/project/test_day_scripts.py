@@ -1,7 +1,5 @@
 """What ``scripts/day`` makes and how it judges: documents that adapters read, keys, kills, every kind of difference."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The demo's forger changes one answered call, whatever else the store holds."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from itertools import permutations
 

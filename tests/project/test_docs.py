@@ -1,7 +1,5 @@
 """The manual matches the code's structs, fields, tags, errors, key spaces and frames."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The steps of learn.md, typed in their order, print what the page says, and every name in its table exists."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re

@@ -1,7 +1,5 @@
 """The recording behind ./scripts/coverage counts the lines of every process, and only those of the listed files."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Every command, parameter and error in the operators' pages exists."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Project rules that no other tool checks: the layout, integer-only code and accurate documents."""
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

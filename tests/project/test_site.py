@@ -1,7 +1,5 @@
 """The manual's site builds without a broken link or anchor, is complete, and loads nothing from elsewhere."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

@@ -1,7 +1,5 @@
 """Made-up traffic: every record holds, the shares are a carrier's, and one seed gives one stream."""
 
-from __future__ import annotations
-
 from itertools import islice, pairwise
 
 import pytest

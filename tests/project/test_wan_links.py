@@ -1,7 +1,5 @@
 """The model of wide-area links, and the faults that ``./scripts/chaos wan`` applies to it."""
 
-from __future__ import annotations
-
 import json
 import socket
 import struct

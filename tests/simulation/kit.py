@@ -1,7 +1,5 @@
 """A simulated cluster with real gossip and sync, which times its transactions."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The simulation detects each deliberately broken rule within its fixed seeds."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A clock that is wrong by an hour to ten years locks no producer, and asking for a confirmed time halts no chain."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.signing_permissions import SigningPermissions

@@ -1,7 +1,5 @@
 """The simulator's command: tracing one seed, running many, writing figures and shrinking failures."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import re

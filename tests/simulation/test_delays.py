@@ -1,7 +1,5 @@
 """How long finality takes over a long way: the table in consensus.md, "Slot length and distance"; and at rest."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

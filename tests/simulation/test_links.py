@@ -1,7 +1,5 @@
 """Real gossip and sync over distant, narrow and failing links. The times are virtual, so the bounds are exact."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """When producers seal, with real gossip and sync on virtual time: docs/spec/consensus.md, "When a block is sealed"."""
 
-from __future__ import annotations
-
 from functools import cache
 from random import Random
 from statistics import fmean

@@ -1,7 +1,5 @@
 """The simulator's components: saving and shrinking plans, skewed clocks and torn writes."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Under faults, whole clusters keep every invariant, and they recover once the faults end."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

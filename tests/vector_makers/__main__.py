@@ -4,8 +4,6 @@ One function makes one file: decorate it with ``@vectors("name.json")``, and ret
 Nothing in it may depend on the time, the machine or chance.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

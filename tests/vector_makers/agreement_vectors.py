@@ -1,7 +1,5 @@
 """Generates the test vectors for agreements between two members; run by ``make-vectors``."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

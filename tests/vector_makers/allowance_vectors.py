@@ -1,7 +1,5 @@
 """The maker of the vectors of daily allowances; ``make-vectors`` runs it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.election import founding_state

@@ -1,7 +1,5 @@
 """The maker of the vectors of what nodes tell each other of calls; ``make-vectors`` runs it."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import convert

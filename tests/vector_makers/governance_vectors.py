@@ -1,7 +1,5 @@
 """The maker of the vectors of governance; ``make-vectors`` runs it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

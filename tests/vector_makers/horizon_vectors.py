@@ -1,7 +1,5 @@
 """The maker of the vectors of counted days; ``make-vectors`` runs it."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Any
 

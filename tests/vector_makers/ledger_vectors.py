@@ -1,7 +1,5 @@
 """The makers of the vectors of encodings, hashes and ids; ``make-vectors`` runs them."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The maker of the vectors of who serves which numbers; ``make-vectors`` runs it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.number_entries import CallCapacity, InterconnectionPoint, WarningReason

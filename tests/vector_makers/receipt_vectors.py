@@ -1,7 +1,5 @@
 """The makers of the vectors of receipts, good and forged; ``make-vectors`` runs them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The makers of the vectors of records and their private parts; ``make-vectors`` runs them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The possible results of building a record from a document: the record, or the document postponed or rejected."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

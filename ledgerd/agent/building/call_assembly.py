@@ -5,8 +5,6 @@ No I/O. Times are UTC milliseconds.
 Source: docs/connect/agent.md, "Multi-part calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

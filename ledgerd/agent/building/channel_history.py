@@ -5,8 +5,6 @@ A row is stored in the commit that passes it in the spool, so repeating a batch 
 Source: docs/connect/asterisk.md, "Transfers and conferences".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The list of these documents is only in memory. The documents also stay in the sp
 When the agent reaches them in the spool, it recognizes that their records already exist.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable

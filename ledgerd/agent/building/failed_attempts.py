@@ -6,8 +6,6 @@ record cannot be replaced, so the answered call is then recorded under a second 
 Source: docs/connect/agent.md, "Failed attempts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 

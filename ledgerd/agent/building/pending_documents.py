@@ -7,8 +7,6 @@ hash. Finished documents keep their row for a while, without their body, so that
 Source: docs/connect/agent.md, "Multi-part calls".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

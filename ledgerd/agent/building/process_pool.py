@@ -4,8 +4,6 @@ A process gets its settings, answers READY, and then answers each task. It ends 
 replaced, and its task is repeated.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

@@ -5,8 +5,6 @@ On a machine with several cores, worker processes build the records of a backlog
 Records built in advance are only in memory. If the agent stops, they are built again from the spool.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from concurrent.futures import Future
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ The agent and its worker processes run the same code, with the same results for 
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Mapping, Sequence

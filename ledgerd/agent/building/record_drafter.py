@@ -14,8 +14,6 @@ which arrive in one of two ways:
 Either way, only the first record has the call's energy, and each gets its own key, commitments and partner reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

@@ -6,8 +6,6 @@ should be recorded at once. A platform's calls therefore wait only while reports
 Source: docs/connect/voice-metrics.md, "Waiting for reports".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

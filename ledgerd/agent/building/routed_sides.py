@@ -1,7 +1,5 @@
 """What the router gives a chain for each side of a call, and what the carrier's chain answers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum, auto
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Adapters are sent, and not their options, because a mapping file may have changed since it was read.
 """
 
-from __future__ import annotations
-
 import copyreg
 import io
 import pickle

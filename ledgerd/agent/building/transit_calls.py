@@ -6,8 +6,6 @@ onward record, refers to the partner that it went to.
 Source: docs/settle/traffic.md, "Transit calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

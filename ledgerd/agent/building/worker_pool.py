@@ -3,8 +3,6 @@
 The agent starts them for a large backlog, and stops them when they have been idle for a while.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import Future
 from functools import cached_property

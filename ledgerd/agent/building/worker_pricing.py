@@ -3,8 +3,6 @@
 Source: docs/adr/0069.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """A worker process, which builds records for the agent that started it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reduces the reason for a dead letter to its cause, which is the same for all CDRs with the same fault."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

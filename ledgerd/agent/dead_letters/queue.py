@@ -16,8 +16,6 @@ seconds, and leaves only their sums.
 Source: docs/connect/agent.md, "Dead letters".
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import fcntl

@@ -7,8 +7,6 @@ an answer, and both once the call turns out to be recorded.
 Source: docs/connect/agent.md, "Questions".
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Mapping
 from functools import cache

@@ -34,8 +34,6 @@ node recognises the transactions that it has, and the ledger counts a record onc
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Awaitable, Callable, Mapping, Sequence

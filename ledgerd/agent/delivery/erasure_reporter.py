@@ -6,8 +6,6 @@ only when a node has a final block that is later than the expiry of its transact
 Source: docs/operate/privacy.md, "Erasure receipts".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -7,8 +7,6 @@ the same transaction is submitted again later.
 Source: docs/develop/api.md, "Submit records".
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Sends an agent's requests to nodes: over HTTP, or directly to the node in its own process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

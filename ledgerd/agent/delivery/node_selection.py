@@ -1,7 +1,5 @@
 """Selects the node to which an agent submits its transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final

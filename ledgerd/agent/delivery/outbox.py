@@ -14,8 +14,6 @@ All methods block. Several threads may use them at the same time.
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from collections.abc import Callable, Mapping, Sequence

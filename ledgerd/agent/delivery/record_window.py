@@ -6,8 +6,6 @@ documents and records are read, each once. Nothing is read while they move on qu
 Source: docs/operate/runbook.md, "Calls are about to expire".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple

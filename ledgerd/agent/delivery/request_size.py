@@ -1,7 +1,5 @@
 """Sizes an agent's requests by the speed of its link, so that a break loses little and urgent calls wait little."""
 
-from __future__ import annotations
-
 from typing import Final
 
 BYTES_MIN: Final = 64 * 1024

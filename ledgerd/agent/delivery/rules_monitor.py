@@ -6,8 +6,6 @@ rebuilt from its document. The latest rules are stored in a file next to the spo
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

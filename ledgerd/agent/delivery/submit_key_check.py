@@ -5,8 +5,6 @@ Otherwise a wrong key would only be noticed hours later, when deliveries fail.
 Source: docs/connect/agent.md, "Troubleshooting".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

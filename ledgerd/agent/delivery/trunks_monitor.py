@@ -3,8 +3,6 @@
 Source: docs/operate/pairs.md, "Several nodes and agents".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

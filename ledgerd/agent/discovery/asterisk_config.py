@@ -3,8 +3,6 @@
 Source: Asterisk's configs/samples.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -9,8 +9,6 @@ them within those writes. While the store has no dialog, ledger.cfg does it, thr
 Source: docs/connect/kamailio.md, "Store dialogs".
 """
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

@@ -3,8 +3,6 @@
 Source: the sample configurations and the source of mod_json_cdr, mod_xml_cdr, mod_cdr_csv and mod_sofia.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

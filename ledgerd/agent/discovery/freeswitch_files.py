@@ -3,8 +3,6 @@
 The files are searched as text, because FreeSWITCH accepts much that is not well-formed XML.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the checks of ledger.cfg have in common for Kamailio and OpenSIPS."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/connect/kamailio.md, "An existing proxy".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/connect/kamailio.md, "Conflicts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final

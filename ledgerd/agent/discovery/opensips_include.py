@@ -3,8 +3,6 @@
 Source: docs/connect/opensips.md, "Conflicts".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/connect/kamailio.md, "Rejected calls" and "Relay all calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

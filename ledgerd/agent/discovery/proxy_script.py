@@ -1,7 +1,5 @@
 """Reads a configuration of Kamailio or OpenSIPS as its preprocessor does, with includes and conditionals."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from pathlib import Path

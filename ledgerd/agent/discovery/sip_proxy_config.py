@@ -3,8 +3,6 @@
 Source: the documentation of the modules acc, siptrace, tracer and event_flatstore.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

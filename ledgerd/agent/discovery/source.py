@@ -1,7 +1,5 @@
 """Describes where a platform stores its call records, as sections of the agent's configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/connect/connect.md.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Call destinations"; docs/settle/records.md, "By number or Call-ID".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Watched files", and docs/connect/kafka.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace

@@ -5,8 +5,6 @@ They are stored encrypted in the vault, and apply in addition to the tables ``[p
 Source: docs/settle/partners.md, "Assign trunks".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Source: docs/reference/configuration.md, "A separate agent".
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import ssl

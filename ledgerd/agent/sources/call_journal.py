@@ -6,8 +6,6 @@ Lines are not synced to disk, because after a power failure the calls have proba
 Each line is JSON, encrypted with the member secret, in base64. A line of plain JSON is read too.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re

@@ -3,8 +3,6 @@
 Source: docs/operate/sources.md, "Downtime".
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path

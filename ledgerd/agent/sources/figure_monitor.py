@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Times and durations that disagree".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -5,8 +5,6 @@ The result has the number of CDRs that were stored on disk, that are unreadable,
 Source: docs/connect/agent.md, "Submit files manually".
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

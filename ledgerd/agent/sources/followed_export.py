@@ -3,8 +3,6 @@
 Source: docs/connect/connect.md, "Call exports".
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Iterator

@@ -10,8 +10,6 @@ A gap is recorded before the position moves past it.
 Source: docs/operate/sources.md, "Rotation".
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -11,8 +11,6 @@ then continues after the last row that is unchanged.
 Source: docs/connect/databases.md, "Outages and late changes".
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

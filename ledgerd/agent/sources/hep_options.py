@@ -3,8 +3,6 @@
 Source: docs/connect/hep.md, "Who may send".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final

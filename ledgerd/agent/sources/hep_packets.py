@@ -6,8 +6,6 @@ Source: https://github.com/sipcapture/HEP, revision 37. The time in HEP 2 is lit
 padding, as Kamailio and FreeSWITCH write it.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

@@ -3,8 +3,6 @@
 Source: docs/connect/hep.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Converts the calls in a journal of plain JSON into legs."""
 
-from __future__ import annotations
-
 import msgspec
 
 from ledgerd.cdr.sip.legs import Dialog, Leg, party_key

@@ -5,8 +5,6 @@ The error for an unreadable document names topic, partition and offset. Other do
 Source: docs/connect/kafka.md, "Messages".
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 from typing import Final

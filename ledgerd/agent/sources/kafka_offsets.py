@@ -3,8 +3,6 @@
 Source: docs/connect/kafka.md, "Crashes and lost messages".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path

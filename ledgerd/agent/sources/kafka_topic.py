@@ -6,8 +6,6 @@ which does no harm: the ledger counts a call once.
 Source: docs/connect/kafka.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -5,8 +5,6 @@ Device numbers change with each mount, so only the fact that the directory was a
 Source: docs/operate/sources.md, "Shares".
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -5,8 +5,6 @@ No I/O, except for reading the files of clients and names. The protocol itself i
 Source: RFC 2866, section 3; RFC 2869, section 5.14; docs/connect/radius.md.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Mapping

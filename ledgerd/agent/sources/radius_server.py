@@ -6,8 +6,6 @@ stays silent. A request that is repeated within ten minutes of its answer is ans
 Source: RFC 2866, section 2; docs/connect/radius.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ On a wildcard address, the kernel would choose the source address by the route. 
 any address other than the one it asked, which happens on hosts with several addresses or a floating one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

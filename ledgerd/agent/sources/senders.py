@@ -5,8 +5,6 @@ This is only in memory. After a restart, or in a long backlog, documents have no
 Source: docs/connect/import.md, "Sources".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

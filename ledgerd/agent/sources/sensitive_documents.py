@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Sensitive calls".
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -5,8 +5,6 @@ They are not the spool's gap: that one makes every source go back to the time of
 Source: docs/operate/sources.md, "Gaps".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final

@@ -6,8 +6,6 @@ forgets to, is therefore behind.
 Source: docs/operate/sources.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 from typing import Final, Literal

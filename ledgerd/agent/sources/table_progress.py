@@ -10,8 +10,6 @@ If a database is restored from a backup, it lacks its newest rows. So positions 
 each with the checksum of its row. Reading then continues at the last position whose row is unchanged.
 """
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ are forgotten, all of them are stored again, and the ledger counts each call onc
 Source: docs/connect/databases.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ a crash in between, some are read again, which does no harm.
 Source: docs/connect/databases.md.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 import time

@@ -11,8 +11,6 @@ is moved to ``failed/``.
 Source: docs/connect/agent.md, "Watched files".
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Watched files".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Mapping, Sequence

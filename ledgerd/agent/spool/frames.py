@@ -12,8 +12,6 @@ All numbers are big-endian::
     4  head check   CRC-32 of the 29 bytes above, with the frame's offset as start value: a copy elsewhere is invalid
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Sequence

@@ -18,8 +18,6 @@ reading continues at the next valid frame.
 One thread may append while another reads and advances.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

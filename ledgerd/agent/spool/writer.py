@@ -1,7 +1,5 @@
 """Appends to the spool from the event loop, with one disk sync for many requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

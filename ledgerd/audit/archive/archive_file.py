@@ -18,8 +18,6 @@ A file is written in one pass. A single block can be read without the others.
 Source: docs/spec/file-formats.md, "Block archive".
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from compression import zstd

@@ -5,8 +5,6 @@ A file appears under its name only when it is complete.
 Source: docs/operate/archive.md, "Where files go".
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

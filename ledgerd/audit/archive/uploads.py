@@ -3,8 +3,6 @@
 Source: docs/operate/archive.md, "Where files go".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ duplicates, because that depends on earlier blocks.
 Source: docs/operate/archive.md, "What a file proves".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -3,8 +3,6 @@
 Source: docs/spec/audit-checks.md, "What is checked, in order".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

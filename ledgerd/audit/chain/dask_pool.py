@@ -3,8 +3,6 @@
 Source: docs/audit/audit.md, "Across machines".
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

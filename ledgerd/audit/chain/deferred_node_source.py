@@ -1,7 +1,5 @@
 """A node's chain, for a reader that may not begin at the first block."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

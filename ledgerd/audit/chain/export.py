@@ -17,8 +17,6 @@ order:
 5. END, empty: without it the file was cut.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from enum import IntEnum

@@ -4,8 +4,6 @@ A node finds records, transactions and heights by these rows, so wrong rows woul
 audit itself does not use them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Final

@@ -7,8 +7,6 @@ moves back. The state has only the present cutoff, so earlier ones are computed 
 Source: docs/audit/audit.md, "Check a single month".
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from calendar import monthrange, timegm

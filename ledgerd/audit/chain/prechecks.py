@@ -6,8 +6,6 @@ confirmed, so the verdict does not depend on the number of processes.
 Source: docs/audit/audit.md, "Across cores".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads blocks from a store as bytes, without decoding them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads blocks in advance, has them prechecked by this and other processes, and yields them in order."""
 
-from __future__ import annotations
-
 import os
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The result of an audit: how much of the chain is valid, and the first difference."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

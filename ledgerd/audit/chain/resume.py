@@ -8,8 +8,6 @@ After a successful audit, the file is replaced by a copy without what no later b
 and keys behind the chain's retention cutoff. Not earlier, because a failed audit returns to an earlier state.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import stat

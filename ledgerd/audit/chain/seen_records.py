@@ -4,8 +4,6 @@ The memory for this is bounded, and no index of a node is used. Record keys go t
 to a temporary store. Transaction ids are kept until the transactions expire.
 """
 
-from __future__ import annotations
-
 import struct
 import tempfile
 from collections.abc import Iterable, Iterator

@@ -6,8 +6,6 @@ the state and history, and the state proves the record keys. Earlier blocks are 
 Source: docs/audit/audit.md, "A node that joined by a snapshot".
 """
 
-from __future__ import annotations
-
 from array import array
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The sources from which an audit reads a chain: a data directory, an export, or a running node."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import io

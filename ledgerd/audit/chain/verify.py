@@ -5,8 +5,6 @@ The audit ends at the first difference.
 Source: docs/audit/audit.md.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Sequence

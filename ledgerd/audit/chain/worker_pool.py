@@ -1,7 +1,5 @@
 """Worker processes for an audit. They end when the audit closes their input."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -4,8 +4,6 @@ The first message is the genesis, which the worker answers with READY. If the au
 ends, and the worker stops.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

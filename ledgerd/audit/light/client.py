@@ -6,8 +6,6 @@ signed votes for it, and if the final block that it knew before is an ancestor. 
 Source: docs/audit/light-client.md, "Following a chain".
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Source: docs/audit/light-client.md, "Following a chain".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ the headers from there on identify enough of these producers.
 Source: docs/audit/light-client.md, "Comparing nodes"; docs/spec/consensus.md, "Why it is safe".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final

@@ -6,8 +6,6 @@ block's height and id.
 Source: docs/audit/light-client.md, "Check consistency"; docs/audit/transparency-log.md.
 """
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ A store has the state of its final block only, so the voting set and the keys ar
 Source: docs/audit/audit.md, "Receipts".
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ The tree's leaves are the ids of all blocks, genesis first. Each block's header 
 Source: docs/spec/protocol.md, "Block".
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/spec/consensus.md, "Changing the voting set".
 """
 
-from __future__ import annotations
-
 from consensus.election import founding_state
 from consensus.epochs import voting_sets
 from consensus.votes import VotingSet

@@ -5,8 +5,6 @@ Each receipt is byte for byte the one that ``make_receipt`` makes.
 Source: docs/spec/protocol.md, "Receipt".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple

@@ -7,8 +7,6 @@ final block's state. The producer's signature is not needed: the quorum would no
 Source: docs/spec/protocol.md, "Receipt".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime

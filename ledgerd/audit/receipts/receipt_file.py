@@ -5,8 +5,6 @@ A receipt omits whatever can be computed from its other fields. ``ledgerd.client
 Source: docs/spec/protocol.md, "Receipt".
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Receipt".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """``python -m ledgerd.audit.reference`` verifies a file with the second implementation alone."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

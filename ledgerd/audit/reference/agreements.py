@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Agreements and letters", "Statements and disputes".
 """
 
-from __future__ import annotations
-
 from calendar import monthrange
 from datetime import UTC, datetime
 from typing import Any

@@ -3,8 +3,6 @@
 It has one block at a time in memory, and the keys of all records so far, to recognise duplicates.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import zlib

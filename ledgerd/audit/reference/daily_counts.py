@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Counted days", "Daily allowance".
 """
 
-from __future__ import annotations
-
 from ledgerd.audit.reference.hashes import tagged_hash
 from ledgerd.audit.reference.state import State
 from ledgerd.audit.reference.structs import COUNTED_DAY, HORIZON_ENTRY, SPENT_ENTRY, USAGE_ENTRY

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Decisions", "Written rules".
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Hashes, keys, signatures".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache, lru_cache
 from hashlib import sha256

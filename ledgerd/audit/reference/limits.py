@@ -3,8 +3,6 @@
 Source: docs/spec/rules.md, "limits", with the names in its formulas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

@@ -16,8 +16,6 @@ A ``grant`` transaction does one of three things for each of its prefixes:
 Source: docs/spec/protocol.md, "Numbers".
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledgerd.audit.reference.state import State

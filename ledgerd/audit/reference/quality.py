@@ -5,8 +5,6 @@ MOS, R, Ie and Bpl are in thousandths, delays in microseconds, loss in parts per
 Source: docs/spec/rules.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Receipt", in the order of its steps.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from datetime import UTC, datetime
 from typing import Any, NamedTuple

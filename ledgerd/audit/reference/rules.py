@@ -5,8 +5,6 @@ Tables and conformance vectors are read from the files of the project and compar
 Source: docs/spec/rules.md.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "State", "Genesis", "Governance".
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from hashlib import sha256

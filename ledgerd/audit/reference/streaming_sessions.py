@@ -3,8 +3,6 @@
 Source: docs/spec/rules.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from math import isqrt

@@ -1,7 +1,5 @@
 """Second, independent implementation of the audit: every struct in protocol.md, with its fields and bounds."""
 
-from __future__ import annotations
-
 from ledgerd.audit.reference.wire import (
     COUNT_MAX,
     TIME_MAX,

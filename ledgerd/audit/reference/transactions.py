@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Transaction", "Record identity", "Governance", "Erasures", "Block".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Slots", "The state of a block", "Votes, certificates, finality".
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from ledgerd.audit.reference.hashes import is_signature_valid, tagged_hash, vote_hash

@@ -5,8 +5,6 @@ A decoded struct is a tuple with named fields.
 Source: docs/spec/protocol.md, "Encoding".
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Iterator

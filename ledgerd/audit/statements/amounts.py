@@ -3,8 +3,6 @@
 Source: docs/spec/statement-file.md, "Amounts".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from decimal import ROUND_HALF_UP, Decimal

@@ -1,7 +1,5 @@
 """Reads a statement's ZIP archive, and refuses one in which another program could find other files."""
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from collections.abc import Generator, Iterator

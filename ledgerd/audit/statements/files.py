@@ -3,8 +3,6 @@
 Source: docs/spec/statement-file.md.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Builds the single HTML file that verifies statements offline, from the explorer's modules."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re

@@ -3,8 +3,6 @@
 Source: docs/spec/statement-file.md, "Records".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import reduce
 from hashlib import sha256

@@ -4,8 +4,6 @@ The proof has a tree of its own. Before format 3, it had one receipt for each tr
 transaction's records by their hashes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple

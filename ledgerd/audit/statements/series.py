@@ -3,8 +3,6 @@
 Source: docs/spec/statement-file.md, "Earlier statements".
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Sequence
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Checks that the issuer signed exactly the files that a statement's archive contains."""
 
-from __future__ import annotations
-
 from zipfile import ZipFile
 
 import msgspec

@@ -5,8 +5,6 @@ merged. Looking up each call instead would cost a disk access once the records n
 SQLite creates the file only when its own cache is full, and unlinks it at once, so a killed process leaves nothing.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import weakref
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ order of the chain instead, which CMS allows (RFC 5652, section 5.1). No signatu
 DigiCert in 2018, also leave the signed attributes unsorted, and sign them in that order.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """Verifies RFC 3161 time stamps offline."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Says what a valid statement proves, and what it does not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@
 Source: docs/spec/statement-file.md.
 """
 
-from __future__ import annotations
-
 import csv
 import lzma
 import struct

@@ -7,8 +7,6 @@ so a note can be checked with the genesis instead of the node's log key.
 Source: docs/audit/transparency-log.md.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.voting_set_proof import VotingProof

@@ -5,8 +5,6 @@ Signatures of a log (Ed25519) and of witnesses (Ed25519 with a time) are verifie
 Source: C2SP signed-note, tlog-checkpoint, tlog-cosignature.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Collection, Sequence

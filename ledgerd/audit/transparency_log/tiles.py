@@ -6,8 +6,6 @@ Files called entry bundles have the leaves themselves, which are the ids of bloc
 Source: C2SP tlog-tiles; docs/audit/transparency-log.md.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

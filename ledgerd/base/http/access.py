@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Access".
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Source: docs/operate/network.md, "Between nodes".
 """
 
-from __future__ import annotations
-
 import ssl
 from datetime import UTC, datetime
 from pathlib import Path

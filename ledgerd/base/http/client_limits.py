@@ -7,8 +7,6 @@ ignored in requests from other addresses.
 Source: docs/operate/network.md, "The address for customers".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Sequence

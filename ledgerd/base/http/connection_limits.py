@@ -6,8 +6,6 @@ which the store needs as well.
 Source: docs/operate/network.md, "Connection limits".
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,11 +1,10 @@
 """Reads the descriptions of classes and their fields from docstrings, for the OpenAPI document."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re
 import sys
+from annotationlib import Format, get_annotations
 from functools import cache
 from itertools import pairwise
 
@@ -19,7 +18,7 @@ def describe_fields(kind: type) -> dict[str, str]:
     """Return the description of each field that has one: its own docstring, or its entry under ``Attributes:``."""
     descriptions: dict[str, str] = {}
     for base in reversed(kind.__mro__):
-        if "__annotations__" in vars(base):
+        if get_annotations(base, format=Format.STRING):
             attributes = inspect.cleandoc(base.__doc__ or "").partition("\nAttributes:\n")[2]
             for names, text in re.findall(r"^    (\w[\w, ]*): (.*(?:\n {8}.*)*)", attributes, re.MULTILINE):
                 descriptions |= dict.fromkeys(names.split(", "), text[0].upper() + text[1:])

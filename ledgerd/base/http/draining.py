@@ -3,8 +3,6 @@
 aiohttp waits only for the requests of a server's own connections, and not for those that another application forwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from aiohttp import web

@@ -6,8 +6,6 @@ request's head before its body is read.
 Source: docs/connect/agent.md, "HTTP responses".
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 ``type`` is ``urn:ledgerd:problem:`` and the error's code, listed in docs/develop/api.md, "Errors".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

@@ -4,8 +4,6 @@
 enumerations) rather than in their readable form, and treats a response field with a default as optional.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterator
 from datetime import date, datetime

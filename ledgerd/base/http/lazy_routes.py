@@ -1,7 +1,5 @@
 """Serves routes whose modules are imported only when one of them is first requested."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
 

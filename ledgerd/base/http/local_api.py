@@ -1,7 +1,5 @@
 """Lets the parts of a process call the routes of its API directly, without a connection or a token."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager

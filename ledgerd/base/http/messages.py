@@ -1,7 +1,5 @@
 """Requests and responses of ``http_server``, and the check of access tokens."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hmac

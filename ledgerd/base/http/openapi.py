@@ -1,7 +1,5 @@
 """Generates an OpenAPI 3.1 document from routes and the types of their bodies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Final, get_type_hints

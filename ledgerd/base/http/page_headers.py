@@ -1,7 +1,5 @@
 """The content types and security headers of the files of web pages."""
 
-from __future__ import annotations
-
 from typing import Final
 
 CONTENT_TYPES: Final = {

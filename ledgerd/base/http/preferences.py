@@ -1,7 +1,5 @@
 """Reads the ``Prefer`` header of RFC 7240. A server that does not know a preference ignores it."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 

@@ -3,8 +3,6 @@
 Source: docs/operate/node.md, "Probes".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

@@ -3,8 +3,6 @@
 Source: docs/reference/api-roles.md.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads the bodies of requests, within limits for their size, their speed and their memory together."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Logs and counts HTTP requests by route, without their URLs, which may contain phone numbers."""
 
-from __future__ import annotations
-
 import time
 
 from aiohttp import hdrs, web

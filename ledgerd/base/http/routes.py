@@ -1,7 +1,5 @@
 """Declares the routes of an HTTP API. The router and the OpenAPI document are both built from these declarations."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Source: docs/operate/network.md, "Renew a certificate".
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime

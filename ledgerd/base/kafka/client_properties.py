@@ -5,8 +5,6 @@ The setting names of librdkafka are accepted as well. Settings that are not abou
 Source: docs/connect/kafka.md, "TLS and passwords".
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 import string

@@ -5,8 +5,6 @@ The client library aiokafka is an optional dependency, and is only imported if a
 Source: docs/connect/kafka.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

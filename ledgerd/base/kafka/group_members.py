@@ -5,8 +5,6 @@ Two services in one group each get only some of the messages, and both get those
 Source: docs/operate/workers.md, "Give each service its own group".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/operate/workers.md, "Offsets and closing".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """Publishes messages to a Kafka topic in order, and waits until the brokers acknowledge them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable
 from pathlib import Path

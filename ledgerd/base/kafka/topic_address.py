@@ -3,8 +3,6 @@
 Source: docs/connect/kafka.md.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ Only one thread can run Python code at a time. If several compete, the interpret
 millisecond, and its data follows through the caches. The event loop takes no turns, so requests do not wait longer.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -8,8 +8,6 @@ A carrier's service also reads the wall clock through ``STEP_GUARD``. Hundreds o
 expired tokens to monthly fees, so a far step is kept from all of them here, and not at each of them.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Source: docs/develop/architecture.md, "Commits in groups".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 INTERVAL_S: Final = 5.0

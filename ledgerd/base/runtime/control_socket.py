@@ -1,7 +1,5 @@
 """The Unix socket in the directory of a running service, through which commands reach it."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Formats numbers as text for people."""
 
-from __future__ import annotations
-
 
 def format_count(count: int, thing: str = "record") -> str:
     """Return a number with its noun: ``1 block``, ``2,000 blocks``."""

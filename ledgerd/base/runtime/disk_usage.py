@@ -3,8 +3,6 @@
 Source: docs/operate/sizing.md, "The disk".
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "A background job fails".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

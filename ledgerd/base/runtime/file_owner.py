@@ -6,8 +6,6 @@ run as root there. A directory of root's own, as in a container, needs neither.
 Source: docs/start/set-ups.md, "Work as root".
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

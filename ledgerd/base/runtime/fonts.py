@@ -4,8 +4,6 @@ PDF readers have Western European letters themselves, and a dependency has a fon
 Japanese, Korean and some other scripts need an installed font.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable, Iterator, Sequence

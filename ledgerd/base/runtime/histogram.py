@@ -3,8 +3,6 @@
 Source: docs/reference/metrics.md.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate
 from typing import Final

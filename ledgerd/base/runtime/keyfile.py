@@ -5,8 +5,6 @@ Every private key and secret passes through here, which encrypts it in a protect
 Source: docs/operate/keys.md, "Keys".
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

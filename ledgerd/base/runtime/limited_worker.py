@@ -1,7 +1,5 @@
 """Reads a user's file in a process of its own, so that no file can take the memory of the service."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import resource

@@ -1,7 +1,5 @@
 """Opens a listening port, and closes it without abandoning the connections that it has just accepted."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

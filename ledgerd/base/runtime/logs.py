@@ -7,8 +7,6 @@ that quote no input.
 Source: docs/reference/messages.md, "Logs".
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """Counters of a node for its metrics."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import OrderedDict, deque

@@ -1,7 +1,5 @@
 """Writes headings and rows of text in any script on A4 pages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path

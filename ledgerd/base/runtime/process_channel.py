@@ -1,7 +1,5 @@
 """Starts a child process, and exchanges messages with it over a socket."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

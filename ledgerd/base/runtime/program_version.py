@@ -4,8 +4,6 @@ Releases and Debian packages have the commit in the file ``ledgerd/commit.txt``.
 repository, pip has saved the commit. In a checkout, git returns it.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from functools import cache

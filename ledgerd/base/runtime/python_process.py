@@ -1,7 +1,5 @@
 """Settings for a long-running Python process: event loop, threads, memory and garbage collector."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

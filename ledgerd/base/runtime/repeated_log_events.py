@@ -5,8 +5,6 @@ The code that detects the problem logs it each time, and repetitions are dropped
 Source: docs/reference/messages.md, "Logs".
 """
 
-from __future__ import annotations
-
 import re
 from collections import OrderedDict
 from collections.abc import Callable, MutableMapping

@@ -7,8 +7,6 @@ files.
 Source: docs/operate/runbook.md, "The store is damaged".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Splits texts that are written for people."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

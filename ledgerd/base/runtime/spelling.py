@@ -1,7 +1,5 @@
 """Checks names that a user has written, and suggests the right one for a misspelled name."""
 
-from __future__ import annotations
-
 import difflib
 from collections import Counter
 from collections.abc import Collection, Iterable

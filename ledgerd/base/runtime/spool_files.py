@@ -1,7 +1,5 @@
 """Reads and writes the small files of an agent's spool: lock, format version, id, and the position reached so far."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import zlib

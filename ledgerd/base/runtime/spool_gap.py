@@ -3,8 +3,6 @@
 Source: docs/operate/backup.md, "After a restore".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

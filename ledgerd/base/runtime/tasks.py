@@ -1,7 +1,5 @@
 """Pauses and ends the tasks that run in the background."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Runs slow work in threads, and defines the types of functions that do so."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 Resuming a task costs ten times as much as a check that finds nothing to do, and waking up the process more again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import Context, copy_context

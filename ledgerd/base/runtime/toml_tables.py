@@ -1,7 +1,5 @@
 """Reads TOML files that people write, with errors that name file and key."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Rewrites a TOML file's settings and keeps the user's comments."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Mapping, MutableMapping

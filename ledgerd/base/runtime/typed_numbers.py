@@ -1,7 +1,5 @@
 """Tells telephone numbers from the dates, amounts and document numbers in a text that a user has typed."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Tells the operator if the rules run uncompiled, which gives the same results more slowly."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.compiled import why_uncompiled

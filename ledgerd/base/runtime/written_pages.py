@@ -3,8 +3,6 @@
 Every page passes through SQLite's write-ahead log, whose frames begin with their page number.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

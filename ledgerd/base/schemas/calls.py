@@ -1,7 +1,5 @@
 """Call verification: the requests of SIP proxies, and the responses to them."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field

@@ -1,7 +1,5 @@
 """Blocks, transactions, records, proofs and the health of a node."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Struct, UnsetType

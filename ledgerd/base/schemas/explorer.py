@@ -1,7 +1,5 @@
 """The data of the explorer's pages: overview, blocks, codecs and search results."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Struct

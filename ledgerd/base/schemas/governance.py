@@ -1,7 +1,5 @@
 """Members, keys, producers, decisions, evidence, and what members have reported or sent to each other."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta, Struct, field

@@ -1,7 +1,5 @@
 """Service levels, and each member's results and figures in a month."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct

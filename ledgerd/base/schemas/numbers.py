@@ -1,7 +1,5 @@
 """Number ranges, points of interconnection, routes, and registrations of users."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType

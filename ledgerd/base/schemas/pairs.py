@@ -1,7 +1,5 @@
 """How two members' records of the same calls compare."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Searches in the final records, and their totals."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field

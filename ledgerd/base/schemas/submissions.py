@@ -1,7 +1,5 @@
 """Submitted records, the results of submissions, and problem documents."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -4,8 +4,6 @@ Their patterns and enumerations are documented but not enforced, so that a progr
 release.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Annotated, Any

@@ -6,8 +6,6 @@ Its regular expressions mean the same to Python and to DuckDB (RE2). ``amounts``
 Only known words may touch the number, so that a mistyped ``l5.00`` or ``0.2S`` is not an amount.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import cache

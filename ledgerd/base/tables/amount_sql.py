@@ -1,7 +1,5 @@
 """Reads a column of amounts in SQL, by the grammar in ``amount_grammar``."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.base.tables.amount_grammar import (

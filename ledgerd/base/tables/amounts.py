@@ -1,7 +1,5 @@
 """Reads single amounts, such as ``1.234,56``, ``(12.50)`` or ``EUR 12.50``, by the grammar in ``amount_grammar``."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Lets SQL use a parser that is written in Python: each distinct cell is parsed once, and rows look up the result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

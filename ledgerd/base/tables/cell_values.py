@@ -4,8 +4,6 @@ A spreadsheet saves the phone number 442079460101 as ``442079460101.0``, ``4.420
 which can be restored, or as ``4.42E+11``, which has lost digits and is refused.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from decimal import Decimal

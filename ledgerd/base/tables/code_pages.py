@@ -4,8 +4,6 @@ charset-normalizer judges the bytes. A short text often fits several code pages 
 ``Genčve`` do, so all of them are returned, and the readers ask the user if that changes a name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final

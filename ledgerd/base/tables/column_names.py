@@ -4,8 +4,6 @@ Names are compared by letters and digits only, in lower case: ``Called Number`` 
 several columns fit, the name that a vocabulary lists first wins.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Callable, Mapping, Sequence

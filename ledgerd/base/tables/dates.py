@@ -4,8 +4,6 @@ Formats are ``24.11.2026 11:00``, ``11/24/2026 11:00 AM``, ``24-Nov-26 11:00:00`
 spreadsheet's number of days. ``05/11/2026`` is refused unless the order of day and month is known.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, Literal, NamedTuple

@@ -3,8 +3,6 @@
 Such digits have a meaning only in a column that is known to have one of these, so ``dates`` does not read them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

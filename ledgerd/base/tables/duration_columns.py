@@ -3,8 +3,6 @@
 The column's name and cells rule out most formats; the caller chooses among the rest.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from statistics import median

@@ -1,7 +1,5 @@
 """Parses durations such as ``0:05:36``, ``PT5M36S`` and ``5m 36s``, and a spreadsheet's fractions of a day."""
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import Final

@@ -3,8 +3,6 @@
 The result is UTF-8 with line feeds. Invalid bytes are kept until ``decode_lenient`` reads the value that contains them.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from typing import Final, NamedTuple

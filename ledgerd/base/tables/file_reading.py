@@ -1,7 +1,5 @@
 """Describes how a file was read: which column was taken for what, and what else it could have been."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

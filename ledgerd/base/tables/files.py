@@ -4,8 +4,6 @@
 line. A file that needs no change is used directly. A changed copy of any other file is written to a temporary folder.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import errno

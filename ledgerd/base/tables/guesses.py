@@ -1,7 +1,5 @@
 """The guesses that a reader makes where a file allows several readings, and the settings that decide them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

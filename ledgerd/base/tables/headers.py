@@ -1,7 +1,5 @@
 """Finds the delimiter and the header of a table: by known column names, or else by the shape of its rows."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Reads telephone numbers in SQL, however programs and spreadsheets write them and however they were dialled."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Writes a table as CSV or Excel."""
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ Readers of spreadsheets keep every cell up to the last one in memory: one blank 
 rows of a thousand. Only sheets that are almost empty are rewritten.
 """
 
-from __future__ import annotations
-
 import re
 import zipfile
 from collections.abc import Iterator

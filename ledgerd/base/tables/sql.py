@@ -3,8 +3,6 @@
 Tests: tests/ledgerd/base/tables/test_sql.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final

@@ -3,8 +3,6 @@
 ``ledgerd.base.tables.files`` reads the file formats: CSV, compressed files and spreadsheets.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 import tempfile

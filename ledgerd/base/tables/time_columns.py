@@ -4,8 +4,6 @@ ISO 8601, Unix times and spreadsheets' day numbers are converted by SQL alone. I
 minutes and seconds, and ``dates`` parses what remains: a few hundred distinct texts for a month of calls.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

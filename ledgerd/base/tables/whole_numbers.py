@@ -4,8 +4,6 @@ Real traffic has numbers that are too short, have one digit too many, or are in 
 Without their first digits, these are often valid in another country by chance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Writes Excel workbooks and CSV cells. Text never becomes a formula or a link; amounts and times are numbers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from decimal import Decimal

@@ -3,8 +3,6 @@
 All sums decay exponentially, so that recent calls count more than old ones.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

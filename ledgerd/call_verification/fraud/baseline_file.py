@@ -5,8 +5,6 @@ table each. Callers are stored as keyed hashes. Call-IDs are left out, because t
 records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final, NamedTuple

@@ -3,8 +3,6 @@
 Sources: ITU-T E.164, list of assigned country codes, as the ``phonenumbers`` library has it.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Types that all fraud detectors use: the calls that they see, their findings, and tables for baselines."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Detects false answer supervision (FAS): a carrier on the way answers all calls to a country itself and bills them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/operate/alarms.md, "Fraud in announced calls".
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any, Final

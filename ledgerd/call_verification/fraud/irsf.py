@@ -3,8 +3,6 @@
 Such calls go to few numbers in a country that the customer does not usually call, several at once or for hours.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

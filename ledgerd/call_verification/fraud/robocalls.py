@@ -1,7 +1,5 @@
 """Detects robocalls: somebody plays recorded messages to very many numbers through a customer's stolen account."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

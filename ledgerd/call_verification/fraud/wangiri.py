@@ -1,7 +1,5 @@
 """Detects Wangiri fraud: many customers call back an expensive number abroad that rang them for a moment."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

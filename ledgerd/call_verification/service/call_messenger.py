@@ -5,8 +5,6 @@ The messages do not pass through the main loop of the node (its driver), which m
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

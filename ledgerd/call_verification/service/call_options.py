@@ -3,8 +3,6 @@
 Source: docs/reference/configuration.md, "Options".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Call verification".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial

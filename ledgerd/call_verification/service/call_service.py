@@ -3,8 +3,6 @@
 Source: docs/develop/architecture.md, "Calls in a process of their own".
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from typing import Final

@@ -5,8 +5,6 @@ Nothing here waits for a disk. A verdict waits some milliseconds if an announcem
 Source: docs/develop/api.md, "Call verification".
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable, Iterator, Sequence

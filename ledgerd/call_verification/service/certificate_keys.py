@@ -5,8 +5,6 @@ This member signs them only with the submit keys in the option ``certificate_key
 Source: docs/spec/protocol.md, "Registrations".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ledger.state_entries import KeyEntry

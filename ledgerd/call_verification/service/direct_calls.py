@@ -9,8 +9,6 @@ Messages are lost while two nodes reconnect, and nobody acknowledges these, so t
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple

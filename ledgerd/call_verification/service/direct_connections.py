@@ -6,8 +6,6 @@ message. If a firewall blocks such connections, the messages go through the node
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

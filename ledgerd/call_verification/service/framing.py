@@ -1,7 +1,5 @@
 """Connections that carry messages (frames), each preceded by its length."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import ClassVar, cast
 

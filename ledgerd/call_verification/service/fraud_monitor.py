@@ -5,8 +5,6 @@ It never lets a call wait for the disk, and delays it by a millisecond at most.
 Source: docs/operate/alarms.md, "Fraud in announced calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Call verification".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

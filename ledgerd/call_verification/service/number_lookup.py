@@ -3,8 +3,6 @@
 Source: docs/reference/configuration.md, "Options".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@ The other members refuse a call as forged only if the answer denies it.
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

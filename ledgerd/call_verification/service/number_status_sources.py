@@ -3,8 +3,6 @@
 Source: docs/operate/numbers.md, "Which numbers can only call through you".
 """
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import sqlite3

@@ -5,8 +5,6 @@ A proxy waits some milliseconds. If the answer takes longer, the call rings, and
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

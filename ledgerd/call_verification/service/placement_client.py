@@ -3,8 +3,6 @@
 Source: RFC 9888, 5 and 6, and RFC 8816, 9.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from pathlib import Path

@@ -5,8 +5,6 @@ They prove who they are with their STIR certificates. Only this carrier gets the
 Source: RFC 9888, 5 and 6, and RFC 8816, 9.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "Forged calls may pass".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -7,8 +7,6 @@ But some proxies give up: while the node does not answer, they send no requests.
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 from collections import deque

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Registrations".
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from hashlib import sha256

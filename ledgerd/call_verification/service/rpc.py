@@ -4,8 +4,6 @@ A method is found by its name, such as ``UserRegistrations.find``. Its annotatio
 decoded, so both processes have to run the same program.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import cache

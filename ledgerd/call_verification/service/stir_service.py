@@ -5,8 +5,6 @@ A signature comes with the call, or by way of a call placement service (CPS) if 
 Source: docs/connect/stir.md, "Calls from other networks".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

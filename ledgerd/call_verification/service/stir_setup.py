@@ -3,8 +3,6 @@
 Source: docs/connect/stir.md, "Calls from other networks".
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from hashlib import blake2b

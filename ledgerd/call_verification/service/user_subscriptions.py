@@ -8,8 +8,6 @@ with a snapshot, so that a page needs no event from before a reload or a lost co
 Source: docs/develop/api.md, "Calls to a user's own number".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

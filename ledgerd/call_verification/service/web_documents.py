@@ -3,8 +3,6 @@
 Anybody can choose such a URL, so only public IP addresses are contacted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

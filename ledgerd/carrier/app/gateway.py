@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "The API".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from contextlib import suppress

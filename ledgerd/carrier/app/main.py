@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Start it".
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

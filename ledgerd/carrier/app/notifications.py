@@ -5,8 +5,6 @@ A chain is read only after its messages have changed, and once a day. Disputes a
 Source: docs/operate/alarms.md, "Notifications".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Hashable, Iterable
 from contextlib import asynccontextmanager, closing

@@ -6,8 +6,6 @@ connection to the node of that chain. The protocol is unchanged, and nothing is 
 Source: docs/operate/service.md, "Ports".
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 

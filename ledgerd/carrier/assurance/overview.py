@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Who owes whom".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Reads the journal of an own account, and says which terms applied after any of its steps."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Runs all checks of a carrier's files, and decides the verdict."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path

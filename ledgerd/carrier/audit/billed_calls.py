@@ -2,8 +2,6 @@
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 import csv
 import gzip
 from collections.abc import Iterable, Sequence

@@ -6,8 +6,6 @@ adjusted. The table ``span`` has the periods that each statement bills.
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 import gzip
 import shutil
 from collections import Counter

@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Storage".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from hashlib import sha256

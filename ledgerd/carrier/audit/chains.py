@@ -1,7 +1,5 @@
 """Verifies a chain with the chain verifier, and passes on the transactions of each valid block."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass

@@ -13,8 +13,6 @@ Terms:
 Source: docs/spec/carrier-checkpoints.md.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 import sqlite3

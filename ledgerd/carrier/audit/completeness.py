@@ -1,7 +1,5 @@
 """Finds the statements with a missing or damaged file. The doctor and each backup use this."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What all parts of one audit share, and the report that they fill in."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field

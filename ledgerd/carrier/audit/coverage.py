@@ -3,8 +3,6 @@
 Source: docs/audit/carrier-audit.md, "Limits".
 """
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

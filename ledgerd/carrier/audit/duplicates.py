@@ -8,8 +8,6 @@ Source: docs/adr/0060.
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import Final
 

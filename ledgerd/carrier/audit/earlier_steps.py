@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Letters".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import sha256
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Source: docs/audit/carrier-audit.md, "Evidence".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

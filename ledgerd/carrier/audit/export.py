@@ -8,8 +8,6 @@ Source: docs/audit/carrier-audit.md, "Export for an auditor".
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

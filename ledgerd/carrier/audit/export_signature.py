@@ -6,8 +6,6 @@ anyone who handles it could change these.
 Source: docs/spec/carrier-checkpoints.md, "Audit exports".
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path

@@ -5,8 +5,6 @@ Most legs are of such calls, and have no price. Only the days whose checksums di
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.util.time_units import DAY_MS

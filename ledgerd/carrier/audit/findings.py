@@ -1,7 +1,5 @@
 """Collects what an audit finds: problems, counts, and whatever it could not check."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Final, Literal

@@ -7,8 +7,6 @@ It omits the unanswered calls that ``failed_calls`` has found equal.
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/adr/0062.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator

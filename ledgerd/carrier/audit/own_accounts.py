@@ -1,7 +1,5 @@
 """Audits a chain whose only member is the carrier, with the accounts that are based on its records alone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ checked for each period that a statement adjusts, and for all periods at the las
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """A row of the table ``record``."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """Fills the table ``record`` with what the chain says about each call of an own account."""
 
-from __future__ import annotations
-
 import zlib
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping

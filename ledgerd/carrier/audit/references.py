@@ -1,7 +1,5 @@
 """Opens the partner references of records, with the keys in a settlement directory's file ``links``."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Decides which calls an audit of some days reads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds the files to audit in a carrier's directory, in a backup or in an export, and opens them without a change."""
 
-from __future__ import annotations
-
 import tempfile
 import tomllib
 from collections.abc import Iterator

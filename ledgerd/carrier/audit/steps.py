@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from enum import IntEnum, IntFlag
 from typing import Any, Final, NamedTuple

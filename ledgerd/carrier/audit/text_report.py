@@ -1,7 +1,5 @@
 """Writes the report of an audit as text: the verdict first, then the figures, and last what it does not show."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Final

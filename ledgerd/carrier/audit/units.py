@@ -1,7 +1,5 @@
 """Days, times and money as the audit reads and prints them. Amounts are integers, in 10^-4 of their currency."""
 
-from __future__ import annotations
-
 import re
 from calendar import monthrange
 from datetime import UTC, date, datetime, timedelta

@@ -8,8 +8,6 @@ Such tables are therefore sorted first, and joined in ``parts``.
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Source: docs/settle/closing.md, "What stops a closing".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Flag, auto
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/settle/closing.md, "What stops a closing".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from hashlib import sha256
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "Keys".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path

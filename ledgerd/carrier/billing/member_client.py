@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "Keys".
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import urlencode

@@ -5,8 +5,6 @@ Changes of trunks, rates and the books are in ``books.log``. Access and views of
 Source: docs/operate/access.md, "Activity".
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Source: docs/operate/backup.md, "After a restore".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.storage.durable_files import disk_errors, sync_directory

@@ -7,8 +7,6 @@ shows that ledgerd wrote the line.
 Source: docs/settle/books.md, "Storage".
 """
 
-from __future__ import annotations
-
 import fcntl
 import hmac
 import os

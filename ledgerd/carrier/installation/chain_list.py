@@ -5,8 +5,6 @@ Names are only added. An operator who moves a chain out of the directory deletes
 Source: docs/operate/service.md, "Settings".
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

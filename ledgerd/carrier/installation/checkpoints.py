@@ -3,8 +3,6 @@
 Source: docs/spec/carrier-checkpoints.md.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 import time

@@ -6,8 +6,6 @@ The file repeats it, because the file may be ahead of the books: it is written f
 Source: docs/spec/carrier-checkpoints.md, "Company details".
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Source: docs/start/two-carriers.md, "The carrier's directory".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final

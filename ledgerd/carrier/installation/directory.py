@@ -40,8 +40,6 @@
 Source: docs/start/two-carriers.md, "The carrier's directory".
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -3,8 +3,6 @@
 Source: docs/reference/stored-data.md, "Formats".
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The address at which partners reach a carrier."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final

@@ -6,8 +6,6 @@ telephone numbers, so they are encrypted with the member secret.
 Source: docs/settle/own-records.md, "Check a supplier's invoice".
 """
 
-from __future__ import annotations
-
 import io
 import secrets
 import threading

@@ -7,8 +7,6 @@ it can be updated on a full disk. ``ledgerctl confirm-clock`` sets that time too
 Source: docs/operate/node.md, "The clock".
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ service presents that copy. Nothing weaker than the pinned private key is accept
 Source: docs/operate/network.md, "Renew a certificate".
 """
 
-from __future__ import annotations
-
 import http.client
 import ssl
 from collections.abc import Collection

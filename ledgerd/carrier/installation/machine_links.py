@@ -1,7 +1,5 @@
 """What a standby and a worker have in common: a code to join the service with, and a file on each side."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Final

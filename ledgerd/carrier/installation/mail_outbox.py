@@ -3,8 +3,6 @@
 Source: docs/operate/alarms.md, "Delivery".
 """
 
-from __future__ import annotations
-
 import hashlib
 import smtplib
 import threading

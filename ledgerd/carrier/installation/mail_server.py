@@ -3,8 +3,6 @@
 Source: docs/operate/alarms.md, "Set up e-mail".
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import smtplib

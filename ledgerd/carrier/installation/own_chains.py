@@ -5,8 +5,6 @@ They are on the carrier's chain, whose only member is the carrier. A former chai
 Source: docs/operate/settlement-service.md, "What is stored".
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Final, Literal, get_args
 

@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "The API".
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

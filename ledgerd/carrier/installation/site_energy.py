@@ -3,8 +3,6 @@
 Source: docs/reference/energy.md, "Set it up".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

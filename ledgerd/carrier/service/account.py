@@ -1,7 +1,5 @@
 """A partner's account in the running service."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "Calls are stuck".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Mapping

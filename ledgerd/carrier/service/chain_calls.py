@@ -1,7 +1,5 @@
 """The calls that a chain has counted, and how long a call may take to be counted."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

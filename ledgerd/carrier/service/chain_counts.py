@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from ledger.errors import LedgerError

@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "When a chain fails".
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

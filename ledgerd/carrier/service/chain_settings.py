@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Settings".
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

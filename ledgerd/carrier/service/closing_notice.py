@@ -3,8 +3,6 @@
 Source: docs/operate/leaving.md, "Close the chain".
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Final

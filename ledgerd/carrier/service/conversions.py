@@ -1,7 +1,5 @@
 """What the service asks of ``ledgerd.carrier.upgrades``, which the command hands to it. Methods block."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from pathlib import Path

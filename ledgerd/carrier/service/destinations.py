@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 from types import MappingProxyType

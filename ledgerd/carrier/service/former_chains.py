@@ -3,8 +3,6 @@
 Source: docs/reference/stored-data.md, "Former chains".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

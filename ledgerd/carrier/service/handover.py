@@ -6,8 +6,6 @@ by the time of its setup, however late it arrives.
 Source: docs/settle/own-records.md, "When the partner joins".
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from ledger.errors import ConfigError

@@ -1,7 +1,5 @@
 """Reads the JSON bodies of requests to the service, and reports invalid input as such."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

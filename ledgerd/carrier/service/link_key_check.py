@@ -3,8 +3,6 @@
 Source: docs/operate/backup.md, "Missing link keys".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Connects a chain's node to its settlement service, which runs in threads of the same process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Creates the carrier's own chain, and says which partners have an account on it."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Final

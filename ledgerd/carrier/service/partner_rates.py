@@ -1,7 +1,5 @@
 """Finds the rates of any partner, and prices hypothetical calls. These functions block, and are thread-safe."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the service knows of the intake that all chains share, and what the intake knows of a chain."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """Finds the recorded calls of a running chain, and whether its accounts are up to date."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -20,8 +20,6 @@ position. The second belongs on another chain. Its result has no position, and a
 Source: docs/operate/service.md, "The API".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Source: docs/operate/network.md, "Renew a certificate".
 """
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 

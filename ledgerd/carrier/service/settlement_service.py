@@ -5,8 +5,6 @@ If a node or an agent does not answer, or a partner's message is missing, the se
 Source: docs/settle/partners.md, "Follow the calls".
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """The settings of the settlement service, and the follower that they call for."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal

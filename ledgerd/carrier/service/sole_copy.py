@@ -6,8 +6,6 @@ their CDRs as duplicates, so its store is restored only together with them.
 Source: docs/operate/runbook.md, "The store is damaged".
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Final

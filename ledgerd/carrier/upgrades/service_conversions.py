@@ -1,7 +1,5 @@
 """Hands the service its steps, and the conversions that need a running chain. Those find their own work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Converts ``calls.duckdb`` from formats 1 to 7. A rebuild would lack the calls of erased persons and closed chains."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.carrier.billing.legs import leg_table

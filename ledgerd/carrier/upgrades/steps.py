@@ -6,8 +6,6 @@ or a failure the next start runs the steps again.
 Source: docs/reference/stored-data.md, "Formats".
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator

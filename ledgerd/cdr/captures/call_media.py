@@ -3,8 +3,6 @@
 Source: docs/reference/quality.md, "Captures and mirrored traffic".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise

@@ -6,8 +6,6 @@ and clock of the first interface to all others, and allocate as much memory as a
 Source: draft-ietf-opsawg-pcap and draft-ietf-opsawg-pcapng.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple

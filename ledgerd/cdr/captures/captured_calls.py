@@ -3,8 +3,6 @@
 Source: docs/connect/hep.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Final

@@ -3,8 +3,6 @@
 Source: ITU-T T.38, 9.1 (UDPTL).
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final

@@ -3,8 +3,6 @@
 dpkt decodes the headers. Only unfragmented IPv4 UDP, which is all of a call's audio, takes a shortcut.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter, OrderedDict
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Source: RFC 3550, sections 6.4.1, A.1 and A.8.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from typing import Final

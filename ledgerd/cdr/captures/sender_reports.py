@@ -3,8 +3,6 @@
 A sender that pauses goes on reporting. It repeats its packet count, or changes to receiver reports (RFC 3550, 6.4).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import pairwise

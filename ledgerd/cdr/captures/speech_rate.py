@@ -3,8 +3,6 @@
 Source: docs/spec/quality-models.md, "Codec values".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median_low
 from typing import Final

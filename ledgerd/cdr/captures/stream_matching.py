@@ -3,8 +3,6 @@
 Source: docs/connect/hep.md, "Voice quality in a capture".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Puts captured TCP segments in order, and passes the streams that carry SIP to a call tracker."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from dataclasses import dataclass, field
 from typing import Final

@@ -16,8 +16,6 @@ call's row stays as it is. No I/O.
 Source: docs/connect/asterisk.md, "Transfers and conferences".
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

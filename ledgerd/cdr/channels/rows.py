@@ -1,7 +1,5 @@
 """Reads what a row of Asterisk says about its two channels, whichever adapter or preset has parsed it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from hashlib import blake2b

@@ -3,8 +3,6 @@
 Source: docs/connect/databases.md, "Database URL".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import date
 from pathlib import Path

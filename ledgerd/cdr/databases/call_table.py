@@ -6,8 +6,6 @@ call's time. The column must have an index, so that no query reads the whole tab
 Source: docs/connect/databases.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Sources: Kamailio's and OpenSIPS' ``acc-create.sql``; the tables ``cdrs`` of Sir
 preset names the platform's version and source files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -7,8 +7,6 @@ Nothing outlasts that transaction, neither a setting nor a prepared statement: a
 server's connection on to other clients, among them the platform that writes the CDRs.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -5,8 +5,6 @@
 Source: docs/connect/databases.md.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ Tables are read by rows, JSON by lines if it has one document on each, and any o
 does not affect others. No I/O except for the given ``read``.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import zlib

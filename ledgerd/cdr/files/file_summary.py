@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Sources".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Recognises the platform that wrote a file of CDRs by its first bytes."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Mapping, Sequence
 from typing import Final, TypeGuard

@@ -3,8 +3,6 @@
 Source: docs/settle/ported-numbers.md, and docs/settle/traffic.md, "The figures".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from functools import lru_cache

@@ -5,8 +5,6 @@ CDR of the record, so whoever reads it later gets the same call without the othe
 call's identity do not change, so a row is recognised whether it was recorded with or without an amendment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ hung up, are in the last row, whoever answered. Seen with Asterisk 22.10; docs/c
 queues".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

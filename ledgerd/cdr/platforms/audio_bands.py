@@ -5,8 +5,6 @@ Names may be written as in SDP (``G722``), as media types (``audio/opus``), or i
 Source: RFC 3551, 6, tables 4 and 5 (payload types); the registrations of the names.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

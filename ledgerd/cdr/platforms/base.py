@@ -4,8 +4,6 @@ An adapter has no I/O: it converts bytes to a ``Source``, or raises an error tha
 kept in ``raw`` and otherwise ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from enum import IntEnum
 from functools import cache

@@ -3,8 +3,6 @@
 Source: the registry of codecs, ``ledger/models/tables/codecs.csv``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache

@@ -6,8 +6,6 @@ with ``text``, ``optional_number``, ``member`` and ``members``, which leave out 
 ``Values`` is for flat documents, ``Fields`` for JSON with nested objects.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from decimal import ROUND_HALF_UP, Decimal

@@ -4,8 +4,6 @@ Source: RFC 3398, 7.2.4.1 (ISUP cause to SIP status); where it has nothing of it
 (``hangup_cause_to_sip`` of mod_sofia.c); RFC 3326 (the Reason header).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

@@ -8,8 +8,6 @@ CDR may be wrong. If the audio ended long before the BYE, ``audio_end_time`` and
 Source: docs/connect/hep.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ byte first. Older ids of 3CX use the local clock, and do not help.
 Sources: Asterisk, ``channel.c`` (``ast_channel_alloc``); rows of 3CX 20 beside the server's own log.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, NamedTuple

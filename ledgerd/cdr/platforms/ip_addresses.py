@@ -1,7 +1,5 @@
 """Parses IP addresses as platforms write them: alone, with a port, in brackets."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from ipaddress import ip_address

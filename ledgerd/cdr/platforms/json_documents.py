@@ -1,7 +1,5 @@
 """Finds the documents of a platform in JSON text, also inside other objects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import islice

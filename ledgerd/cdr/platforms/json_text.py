@@ -4,8 +4,6 @@ Extra commas and brackets between them are skipped. Damaged text becomes an elem
 element is refused.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple

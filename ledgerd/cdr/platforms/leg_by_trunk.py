@@ -3,8 +3,6 @@
 A call that arrives over a trunk comes from another carrier, and one that leaves over a trunk goes to another carrier.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from fnmatch import translate

@@ -5,8 +5,6 @@ although it is stored as ``SourceCall.source_address``. The direction is what th
 from the order of the legs: an originated call has only an outgoing leg, and a call that is picked up becomes a B leg.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal
 

@@ -5,8 +5,6 @@ day. Of all combinations, the one that agrees best with the row's durations is c
 earliest. A local time that the clock skipped is read with the offset before the change, and noted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@ each letter. The value itself is in the document, which only the dead letters co
 Source: docs/operate/privacy.md, "Where data is stored".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

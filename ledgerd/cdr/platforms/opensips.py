@@ -4,8 +4,6 @@
 object that a script made from the event's parameters. docs/connect/opensips.md describes the fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Failed attempts".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

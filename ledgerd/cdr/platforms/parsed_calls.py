@@ -4,8 +4,6 @@ Quantities are integers whose names end with the unit; times are UTC millisecond
 structs contain personal data, which must not leave the carrier.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final, NamedTuple
 

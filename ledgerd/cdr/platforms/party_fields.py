@@ -1,7 +1,5 @@
 """The names under which proxies account for the parties of a call, be it in a database, in JSON or in a log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

@@ -6,8 +6,6 @@ earlier call, and the record's private fields show how its duration was decided.
 Source: docs/connect/agent.md, "Questions".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple

@@ -10,8 +10,6 @@ Two kinds of devices send it:
 Source: RFC 2866, RFC 2869; docs/connect/radius.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final

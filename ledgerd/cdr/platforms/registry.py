@@ -1,7 +1,5 @@
 """Makes the adapters that an agent needs, with the options in its configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, Final

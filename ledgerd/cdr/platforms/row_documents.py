@@ -4,8 +4,6 @@ Empty cells are left out. A damaged row gets a field named ``*`` with the reason
 row, and the operator can correct it.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Describes the tables of a platform: columns, delimiter, and which rows are calls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the line with the column names of a table, its delimiter, and its first row."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 from itertools import islice

@@ -25,8 +25,6 @@ Invariants:
 Nearly all rows are calls, so a cheap test, such as of the first character, comes before most regular expressions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

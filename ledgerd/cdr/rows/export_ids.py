@@ -5,8 +5,6 @@ Two similar rows of one file are two calls, but two similar rows of two files ar
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from hashlib import sha256

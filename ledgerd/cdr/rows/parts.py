@@ -6,8 +6,6 @@ their own duration or that of the call so far. Where the records allow both read
 Source: docs/connect/agent.md, "Partial records".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Sequence
 from itertools import pairwise

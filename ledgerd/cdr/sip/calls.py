@@ -1,7 +1,5 @@
 """The result of the package: a call, with the reasons why its record may be wrong."""
 
-from __future__ import annotations
-
 from enum import Enum, StrEnum, auto
 from typing import Final
 

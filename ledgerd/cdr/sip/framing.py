@@ -4,8 +4,6 @@ A mirror may lose or repeat segments, and a capture may begin in the middle of a
 next start line whenever it loses its place.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable
 from typing import Final

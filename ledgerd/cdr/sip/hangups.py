@@ -1,7 +1,5 @@
 """Decides when an answered dialog ended, and who ended it (RFC 3261, 15)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ The *inbound* leg ends at one of the carrier's servers, and the *outbound* leg b
 headers and numbers freely, so a leg from outside is never an outbound leg.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final

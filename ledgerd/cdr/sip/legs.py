@@ -4,8 +4,6 @@ A leg passes through any number of proxies; a back-to-back user agent, such as a
 Nothing is decided here, and every collection has a limit.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Bytes that are not UTF-8 are replaced, so that the call still gets a record. Every value has a maximum length.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2b

@@ -1,7 +1,5 @@
 """The legs that have no record yet, indexed by their dialogs and by what they may share with other legs of a call."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides from all the evidence about a leg which calls it carried, and how certain that is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

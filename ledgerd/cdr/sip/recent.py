@@ -1,7 +1,5 @@
 """Remembers recent records, to recognise late messages, reused identifiers and twins."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Follows the RTCP reports of each receiver, to find when it received audio and when it did not (RFC 3550, 6.4)."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Keeps a sample of the RTCP reports of a leg (RFC 3550, 6.4)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

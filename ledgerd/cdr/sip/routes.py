@@ -1,7 +1,5 @@
 """Decides which INVITE transactions of a leg can be believed, and which of them was forwarded as which."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from ledgerd.cdr.sip.calls import SIMULTANEOUS_MS

@@ -3,8 +3,6 @@
 Source: docs/reference/quality.md, "Captures and mirrored traffic".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple

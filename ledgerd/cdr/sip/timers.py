@@ -3,8 +3,6 @@
 Source: docs/connect/hep.md, "How calls are reconstructed".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS

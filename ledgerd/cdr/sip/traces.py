@@ -1,7 +1,5 @@
 """What is remembered of a leg after its record, to tell late messages from a new call with the same identifiers."""
 
-from __future__ import annotations
-
 import msgspec
 
 from ledgerd.cdr.sip import timers

@@ -6,8 +6,6 @@ which is only used for timeouts; for a capture file, both are the same.
 Source: docs/connect/hep.md, "How calls are reconstructed".
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable

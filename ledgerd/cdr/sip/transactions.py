@@ -5,8 +5,6 @@ address therefore never lands in it, but in a transaction without a request, whi
 arrive repeatedly and in any order; the earliest time counts.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

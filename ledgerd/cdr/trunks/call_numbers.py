@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Number formats".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """What a CDR says about the incoming and the outgoing side of its call: address, port, called number and fields."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache

@@ -5,8 +5,6 @@ An address or field that is only assigned to a partner, in ``[partners.NAME]``, 
 Source: docs/operate/trunks.md, "Assign a trunk".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

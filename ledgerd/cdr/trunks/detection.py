@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Start from your traffic".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

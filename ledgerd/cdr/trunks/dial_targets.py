@@ -1,7 +1,5 @@
 """Finds the number that Asterisk sent to a trunk. Its CDRs have that only in the arguments of ``Dial()``."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

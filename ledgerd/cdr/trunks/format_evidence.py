@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Number formats".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Which trunk wins".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Number formats".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import cache, lru_cache

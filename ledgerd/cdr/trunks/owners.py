@@ -1,7 +1,5 @@
 """Finds whom a trunk that was seen in a call is assigned to."""
 
-from __future__ import annotations
-
 from ledgerd.cdr.trunks.assigned import Trunk
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD
 from ledgerd.cdr.trunks.matching import TrunkMatcher

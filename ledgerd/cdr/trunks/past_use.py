@@ -5,8 +5,6 @@ What CDRs are not searched for, such as a port or a tech prefix, rules out no ca
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
-from __future__ import annotations
-
 import glob
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The library tries a pattern for each kind of number in turn, which takes 50 us. 
 joined into one.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Which trunk wins".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

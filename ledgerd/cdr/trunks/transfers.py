@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Transfer a trunk".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from itertools import chain, count
 

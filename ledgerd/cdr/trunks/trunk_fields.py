@@ -1,7 +1,5 @@
 """The CDR fields that may name a trunk."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The messages that list and assign trunks, at a standalone agent and in a carrier's service."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Annotated, Final
 

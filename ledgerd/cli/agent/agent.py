@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md.
 """
 
-from __future__ import annotations
-
 from ledgerd.cli.common.command_groups import Program, make_program, run_program
 
 

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Questions".
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 import typer

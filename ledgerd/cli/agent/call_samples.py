@@ -5,8 +5,6 @@ Nothing is stored or changed.
 Source: docs/connect/connect.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Try a file".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Prints the result of a trial conversion: the first calls as a table, and each kind of problem once."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

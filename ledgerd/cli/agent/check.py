@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Try a file".
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

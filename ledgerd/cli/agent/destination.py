@@ -3,8 +3,6 @@
 Source: docs/connect/connect.md.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from hashlib import sha256
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The options with which ``ledgerctl connect`` is told how to read a call export."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Any, ClassVar
 

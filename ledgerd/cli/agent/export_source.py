@@ -3,8 +3,6 @@
 Source: docs/connect/connect.md, "Call exports".
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Chooses the patterns with which an agent watches the files that ``connect`` has previewed."""
 
-from __future__ import annotations
-
 import glob
 import re
 from collections.abc import Collection, Iterator, Sequence

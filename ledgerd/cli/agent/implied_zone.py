@@ -1,7 +1,5 @@
 """Finds the time zone that the call IDs of sample calls imply, for ``ledgerctl connect``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timezone
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/connect/mapping.md, "Try it".
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated

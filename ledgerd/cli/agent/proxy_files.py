@@ -3,8 +3,6 @@
 Source: docs/connect/kamailio.md, "Store dialogs".
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

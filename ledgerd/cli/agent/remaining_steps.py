@@ -3,8 +3,6 @@
 Source: docs/connect/kamailio.md, "An existing proxy".
 """
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Keeps ``connect`` from adding a second file to which a platform writes the same calls."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

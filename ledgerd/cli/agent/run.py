@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator

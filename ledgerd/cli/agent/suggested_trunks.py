@@ -1,7 +1,5 @@
 """Tells the user of ``connect`` which of the previewed calls seem to be with another member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final

@@ -5,8 +5,6 @@ Only one process can open a vault, so stop the node or agent that uses it before
 Source: docs/operate/privacy.md.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from datetime import datetime
 from pathlib import Path

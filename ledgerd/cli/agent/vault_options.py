@@ -1,7 +1,5 @@
 """Options of ``ledgerctl vault``, and how its commands open the vault."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Verify an erasure".
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from pathlib import Path
 from typing import Annotated, Any

@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Ports".
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -3,8 +3,6 @@
 Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Source: docs/settle/books.md.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from datetime import UTC, datetime
 from decimal import Decimal

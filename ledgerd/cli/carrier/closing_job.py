@@ -3,8 +3,6 @@
 Source: docs/settle/closing.md.
 """
 
-from __future__ import annotations
-
 import time
 from datetime import date
 from pathlib import Path

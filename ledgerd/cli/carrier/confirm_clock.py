@@ -3,8 +3,6 @@
 Source: docs/operate/node.md, "The clock".
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated
 

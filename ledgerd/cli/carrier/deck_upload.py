@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "Change the rates".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated

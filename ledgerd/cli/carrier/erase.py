@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

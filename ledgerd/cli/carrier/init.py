@@ -1,7 +1,5 @@
 """``ledgerctl init``: creates a carrier's directory. Source: docs/start/two-carriers.md."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from typing import Annotated, Any

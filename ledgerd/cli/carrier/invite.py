@@ -1,7 +1,5 @@
 """``ledgerctl invite``: founds a chain with other carriers, or proposes one as a member. Source: docs/start/join.md."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """``ledgerctl join``: accepts an invitation. Source: docs/start/join.md."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import suppress

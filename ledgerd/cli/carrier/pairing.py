@@ -1,7 +1,5 @@
 """What ``ledgerctl invite`` and ``join`` share: their options, the confirmation, and the last steps on a new chain."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from pathlib import Path

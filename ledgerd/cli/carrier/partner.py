@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, cast
 
 import typer

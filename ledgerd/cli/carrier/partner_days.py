@@ -1,7 +1,5 @@
 """Resolves ``today`` and ``yesterday`` for commands that name a partner of the carrier."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ledgerd.cli.common.carrier_defaults import choose_chain

@@ -3,8 +3,6 @@
 Source: docs/settle/books.md.
 """
 
-from __future__ import annotations
-
 from datetime import date
 from decimal import Decimal
 from pathlib import Path

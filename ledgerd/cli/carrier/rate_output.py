@@ -1,7 +1,5 @@
 """Prints the preview of a rate deck, and the rates of a number."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

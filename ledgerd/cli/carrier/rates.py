@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

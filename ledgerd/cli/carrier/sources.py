@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Sources".
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections import Counter

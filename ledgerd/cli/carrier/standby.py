@@ -3,8 +3,6 @@
 Source: docs/operate/availability.md.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

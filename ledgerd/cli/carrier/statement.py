@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Agree on a balance".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -3,8 +3,6 @@
 Source: docs/settle/traffic.md.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Any
 from urllib.parse import urlencode

@@ -1,7 +1,5 @@
 """Shows the progress of an audit or a backup on standard error."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

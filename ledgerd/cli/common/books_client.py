@@ -1,7 +1,5 @@
 """Requests to the books of a carrier's running service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import date
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/reference/quality.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

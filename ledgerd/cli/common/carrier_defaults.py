@@ -6,8 +6,6 @@ for a node of its own do. Its token is only ever sent to its own service.
 Source: docs/start/two-carriers.md, "Other commands".
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import os

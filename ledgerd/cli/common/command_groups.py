@@ -1,7 +1,5 @@
 """Builds the programs from their commands, with help texts, and imports a command only when it is used."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, Mapping

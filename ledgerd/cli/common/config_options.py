@@ -3,8 +3,6 @@
 Source: docs/reference/configuration.md, "Options"; docs/reference/configuration.md, "A separate agent".
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import Field
@@ -30,7 +28,7 @@ def add_config_options(kind: type[Any]) -> Callable[[Callable[..., None]], Calla
     flags = [_make_parameter(each) for each in option_fields(kind) if each.metadata["help"]]
 
     def decorate(command: Callable[..., None]) -> Callable[..., None]:
-        own = [each for each in inspect.signature(command, eval_str=True).parameters.values() if each.name != "flags"]
+        own = [each for each in inspect.signature(command).parameters.values() if each.name != "flags"]
 
         def run(**options: Any) -> None:
             given = {option_name(flag.name): options.pop(flag.name) for flag in flags}

@@ -1,7 +1,5 @@
 """Lets commands take ``today`` and ``yesterday`` in place of a date, also as the ends of a range."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime

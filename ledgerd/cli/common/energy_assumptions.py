@@ -1,7 +1,5 @@
 """What commands print about the site's country and the energy of calls."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

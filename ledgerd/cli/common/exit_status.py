@@ -3,8 +3,6 @@
 Source: docs/reference/messages.md, "Errors".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.errors import LedgerError

@@ -6,8 +6,6 @@ up to the newest block, and leaves no incomplete target.
 Source: docs/settle/records.md, "Take records out".
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

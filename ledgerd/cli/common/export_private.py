@@ -5,8 +5,6 @@ They are fetched last, and are not kept for a later run, so a resumed export has
 Source: docs/settle/records.md, "Take records out".
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Gives a standalone node or agent its parts of the packages above it, which are imported on first use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Formats times, events and totals as text."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Loads the conversion of a configuration file only for a file that needs it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Lays out the help of a command: usage, arguments, its own options, connection options, and examples last."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

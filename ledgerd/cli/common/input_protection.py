@@ -1,7 +1,5 @@
 """Keeps commands from overwriting a file that they read, or from writing two results to one file."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import os

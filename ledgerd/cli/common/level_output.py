@@ -1,7 +1,5 @@
 """Prints the results of service levels, for ``ledgerctl`` and ``ledger-verify``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 from urllib.parse import urlencode

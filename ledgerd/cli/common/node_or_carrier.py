@@ -1,7 +1,5 @@
 """Decides whether a command that works on both is meant for a standalone node or for a carrier."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Annotated

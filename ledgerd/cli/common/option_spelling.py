@@ -3,8 +3,6 @@
 The code that raises an error always uses the option's flag, such as ``--data``.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping

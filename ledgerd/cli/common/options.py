@@ -1,7 +1,5 @@
 """Options that several commands share, and the code that adds them to a command."""
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The options that name the files of passphrases, and the checks of a new passphrase."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 

@@ -1,7 +1,5 @@
 """Shows a progress bar on the terminal while a large file is read."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator

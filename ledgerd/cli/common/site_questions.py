@@ -1,7 +1,5 @@
 """The country of a new node or carrier, and the region of its national numbers: from options, or else asked for."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Annotated, Any, NamedTuple

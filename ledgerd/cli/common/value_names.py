@@ -1,7 +1,5 @@
 """Names the values of options and arguments in help texts: ``FILE``, ``DAYS`` or ``text|json``."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_args, get_origin

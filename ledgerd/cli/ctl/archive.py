@@ -1,7 +1,5 @@
 """``ledgerctl archive``: writes a node's final blocks to compressed files with proofs."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Annotated

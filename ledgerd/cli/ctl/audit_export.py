@@ -3,8 +3,6 @@
 Source: docs/audit/carrier-audit.md, "Export for an auditor".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

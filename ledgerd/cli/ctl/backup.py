@@ -1,7 +1,5 @@
 """``ledgerctl backup`` and ``restore``: copies of everything that a carrier cannot get back, made while it runs."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

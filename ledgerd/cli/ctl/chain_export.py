@@ -3,8 +3,6 @@
 Source: docs/audit/audit.md, "Give an auditor the chain".
 """
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -3,8 +3,6 @@
 Source: docs/operate/leaving.md.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

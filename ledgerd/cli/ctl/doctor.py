@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "Run the doctor".
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import asdict, fields, replace

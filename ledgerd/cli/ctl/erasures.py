@@ -1,7 +1,5 @@
 """``ledgerctl erasures``: lists which private fields members say they have erased."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Annotated, Any
 from urllib.parse import urlencode

@@ -1,7 +1,5 @@
 """``ledgerctl evidence``: who was ejected for double signing, with the two signed messages side by side."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import typer

@@ -1,7 +1,5 @@
 """``ledgerctl export``: writes final records to files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext

@@ -3,8 +3,6 @@
 Source: docs/audit/light-client.md, "Following a chain".
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import time

@@ -1,7 +1,5 @@
 """``ledgerctl genesis`` and ``network``: create and show the genesis file of a chain, and create test networks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Literal

@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Sign a change".
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Changes that would halt the chain".
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Final

@@ -1,7 +1,5 @@
 """``ledgerctl keygen`` and ``key``: create key files, and manage the member's keys on the chain."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Final
 

@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Sign a change".
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer

@@ -5,8 +5,6 @@ Numbers of the command line are converted to integers exactly, without floats.
 Source: docs/reference/quality.md.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal, InvalidOperation
 from typing import Annotated, Any, Final
 

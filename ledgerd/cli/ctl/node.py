@@ -3,8 +3,6 @@
 Source: docs/start/join.md; docs/operate/node.md, "Repair the store".
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

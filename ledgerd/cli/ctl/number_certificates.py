@@ -3,8 +3,6 @@
 Source: docs/connect/own-number.md and docs/spec/protocol.md, "Registrations".
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -3,8 +3,6 @@
 Source: docs/operate/numbers.md, "Telephone numbers on the chain".
 """
 
-from __future__ import annotations
-
 import time
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """``ledgerctl records --number`` and ``--call-id``: finds this carrier's calls by phone number or Call-ID."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Mapping

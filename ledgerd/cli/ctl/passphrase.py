@@ -3,8 +3,6 @@
 Source: docs/operate/keys.md, "A passphrase".
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """``ledgerctl records``: searches final records."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass, fields, replace
 from typing import Annotated, Any, Final

@@ -1,7 +1,5 @@
 """``ledgerctl show``, ``receipt`` and ``tail``: show blocks, records and events."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated, Any
 

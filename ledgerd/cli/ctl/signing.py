@@ -1,7 +1,5 @@
 """Commands that sign a transaction: their common options, and how the transaction is signed and submitted."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Source: docs/reference/energy.md.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Any, Final
 from urllib.parse import urlencode

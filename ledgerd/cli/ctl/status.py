@@ -1,7 +1,5 @@
 """``ledgerctl status``: shows what an operator needs to know about nodes."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import typer

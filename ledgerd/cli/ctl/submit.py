@@ -1,7 +1,5 @@
 """``ledgerctl submit``: submits records, and prints the result of each."""
 
-from __future__ import annotations
-
 import io
 import json
 from codecs import BOM_UTF8

@@ -5,8 +5,6 @@ In the source tree, the files in ``ledgerd/templates`` are links into ``docs``. 
 Source: docs/start/install.md, "Units and configurations".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Final
 

@@ -5,8 +5,6 @@ Running programs check their token file every second, so changes need no restart
 Source: docs/operate/keys.md, "Tokens".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Any
 

@@ -3,8 +3,6 @@
 Source: docs/audit/transparency-log.md, "The chain as a transparency log".
 """
 
-from __future__ import annotations
-
 import time
 from typing import Annotated
 

@@ -5,8 +5,6 @@ It needs no node, only the genesis file.
 Source: docs/settle/disputes.md, "Ask an arbiter".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final

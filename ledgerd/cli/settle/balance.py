@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Agree on a balance".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/settle/invoices.md, "Compare two files".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Correct your records".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 

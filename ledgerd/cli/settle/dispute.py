@@ -3,8 +3,6 @@
 Source: docs/settle/disputes.md, "Open a dispute".
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The options that ``ledgerctl compare`` and ``ledgerctl invoice`` share, and how both write their results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

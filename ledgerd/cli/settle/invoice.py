@@ -3,8 +3,6 @@
 Source: docs/settle/invoices.md.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

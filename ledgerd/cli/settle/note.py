@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Credit and debit notes".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final, Literal
 

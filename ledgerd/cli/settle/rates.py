@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final

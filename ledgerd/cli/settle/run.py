@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Follow the calls".
 """
 
-from __future__ import annotations
-
 import os
 from decimal import Decimal
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "Beside a node".
 """
 
-from __future__ import annotations
-
 from ledgerd.cli.common.command_groups import CommandGroup, complete_commands, make_program, run_program
 from ledgerd.cli.settle import agreement, run, transit
 

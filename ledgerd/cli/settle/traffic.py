@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "See what is owed".
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

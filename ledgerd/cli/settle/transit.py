@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "Transit calls".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from decimal import Decimal

@@ -3,8 +3,6 @@
 Source: docs/settle/invoices.md, "In the browser".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 

@@ -1,7 +1,5 @@
 """Reads and writes the files that auditors keep between checks: genesis, checkpoints, and earlier results."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 

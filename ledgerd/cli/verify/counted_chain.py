@@ -1,7 +1,5 @@
 """Checks the blocks that ``ledger-verify rule`` and ``report`` count."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

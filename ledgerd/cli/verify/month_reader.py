@@ -7,8 +7,6 @@ checked again once they are proven. Duplicate marks and the validity of records 
 Source: docs/audit/audit.md, "Check a single month".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache

@@ -1,7 +1,5 @@
 """The subcommands of ``ledger-verify``, one for each kind of target."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Detects the kind of a target of ``ledger-verify``, and finds the genesis file for it."""
 
-from __future__ import annotations
-
 import re
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Callable, Iterator

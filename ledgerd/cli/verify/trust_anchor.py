@@ -6,8 +6,6 @@ the whole command, so that every subcommand's verdict depends on it without havi
 Source: docs/audit/audit.md, "Name the chain".
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import re

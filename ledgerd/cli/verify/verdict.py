@@ -3,8 +3,6 @@
 Source: docs/audit/audit.md, "Scheduled audits".
 """
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -3,8 +3,6 @@
 Exit status: 0 everything holds, 1 something does not, 2 no verdict.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs the audit of a whole chain for ``ledger-verify``, and shows its progress."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Source: docs/audit/carrier-audit.md.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

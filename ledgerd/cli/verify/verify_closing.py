@@ -1,7 +1,5 @@
 """``ledger-verify archive`` for a closing archive."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 Source: docs/audit/audit.md, "Receipts", and docs/spec/protocol.md, "Joint calls".
 """
 
-from __future__ import annotations
-
 from ledger.crypto import key_id_of
 from ledger.errors import InvalidProof
 from ledger.genesis import Genesis, Role

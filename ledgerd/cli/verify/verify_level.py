@@ -6,8 +6,6 @@ those that the audit then confirms are used for the verdict.
 Source: docs/audit/audit.md, "Check a service level".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any

@@ -3,8 +3,6 @@
 Source: docs/audit/light-client.md, "Check consistency", "Comparing nodes"; docs/audit/transparency-log.md.
 """
 
-from __future__ import annotations
-
 import itertools
 from contextlib import closing
 from pathlib import Path

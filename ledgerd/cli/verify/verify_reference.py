@@ -3,8 +3,6 @@
 That implementation reads only exported files, so the chain of a data directory or node is exported first.
 """
 
-from __future__ import annotations
-
 import io
 import tempfile
 from collections.abc import Iterator

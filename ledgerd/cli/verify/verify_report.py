@@ -3,8 +3,6 @@
 Source: docs/audit/audit.md, "Check a monthly report".
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any

@@ -3,8 +3,6 @@
 Source: docs/audit/audit.md, "Check a commitment".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import closing

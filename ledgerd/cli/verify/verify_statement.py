@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md, "The statement".
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated

@@ -1,7 +1,5 @@
 """The names that platforms give the columns of call files, and the layouts of those that write no header."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -39,8 +39,6 @@ Tests:
 - tests/ledgerd/file_checks/exports/test_switches.py has the profiles.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from datetime import date
 from functools import cached_property, partial

@@ -3,8 +3,6 @@
 For each file, the database has a table with its calls (``call_table``) and one with their prices (``rating``).
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

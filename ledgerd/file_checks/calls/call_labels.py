@@ -1,7 +1,5 @@
 """Reads the words with which call files state a call's outcome and direction, in the usual languages."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -37,8 +37,6 @@ Tests:
 - tests/ledgerd/file_checks/exports/test_directions.py has directions in unknown words.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -21,8 +21,6 @@ The table, ``ours`` or ``theirs``, has a row for each call attempt:
 ``outcome_0`` and so on. Rows that are not calls to the supplier move to ``ours_excluded``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 

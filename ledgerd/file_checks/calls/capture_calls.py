@@ -3,8 +3,6 @@
 Source: docs/connect/hep.md, "Compare with a partner".
 """
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@ The right column of called numbers is the one whose numbers are also in the othe
 those there, and the right order of day and month gives the same days.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from itertools import product

@@ -1,7 +1,5 @@
 """Tells from its cells what a column of a call file can be: times, telephone numbers, durations, amounts or labels."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from functools import cached_property

@@ -40,8 +40,6 @@ Tests:
 - tests/ledgerd/file_checks/exports/test_answers_and_numbers.py has statuses, and rival columns of numbers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial

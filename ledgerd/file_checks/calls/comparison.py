@@ -10,8 +10,6 @@ The data is in a DuckDB database in memory. Its table ``pair`` has the calls tha
     number         the called number in international format
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from itertools import combinations

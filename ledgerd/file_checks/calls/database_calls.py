@@ -6,8 +6,6 @@ several rows becomes one. Any other table is written unchanged.
 Source: docs/connect/databases.md, "Compare with a partner".
 """
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator, Sequence
 from contextlib import closing

@@ -3,8 +3,6 @@
 Source: docs/settle/call-files.md, "Direction".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Finds what puts a result in doubt once the calls are rated, such as calls without a rate."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final, Protocol
 

@@ -3,8 +3,6 @@
 Source: docs/reference/exports.md, "Questions".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX, DialPlan, dialled_digits_sql

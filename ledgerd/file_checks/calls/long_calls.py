@@ -3,8 +3,6 @@
 Source: docs/settle/call-files.md, "Partial records".
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from ledgerd.base.runtime.count_format import format_count

@@ -1,7 +1,5 @@
 """Writes notes for the user: how the files of a comparison were read, and what is unusual about them."""
 
-from __future__ import annotations
-
 import filecmp
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@ If a file has numbers in national format, the other file has the same calls with
 country code. A column called ``id`` may be a row counter, which must not be used as a Call-ID.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.base.tables.phone_numbers import LAST_DIGITS

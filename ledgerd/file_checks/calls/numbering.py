@@ -39,8 +39,6 @@ Tests:
 - tests/ledgerd/carrier/backoffice/imports/test_import_worker.py has the example.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Source: docs/settle/call-files.md, "Partial records".
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/settle/call-files.md, "Partial records".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter

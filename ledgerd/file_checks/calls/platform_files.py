@@ -3,8 +3,6 @@
 They know what the columns do not show: that hold time is billed, or that several rows are one call.
 """
 
-from __future__ import annotations
-
 import csv
 import gzip
 import zlib

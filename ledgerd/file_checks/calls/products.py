@@ -3,8 +3,6 @@
 Its rates are in one table, in which each prefix follows its product, as in ``premium:44``.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

@@ -3,8 +3,6 @@
 Amounts are text with all decimals, or numbers in the workbook. Text from the files never becomes a formula or markup.
 """
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date, datetime, time, timedelta

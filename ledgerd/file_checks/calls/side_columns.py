@@ -3,8 +3,6 @@
 Source: docs/reference/exports.md, "Transit calls".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from ipaddress import ip_address

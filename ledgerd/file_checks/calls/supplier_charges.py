@@ -4,8 +4,6 @@ The view ``charged`` has a row for each of their calls: ``charge`` and ``price``
 and ``deck_s``, and ``is_wrong`` if either differs by more than rounding.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from functools import partial

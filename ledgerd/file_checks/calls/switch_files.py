@@ -3,8 +3,6 @@
 Source: docs/connect/switches.md.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Collection, Sequence
 from dataclasses import replace

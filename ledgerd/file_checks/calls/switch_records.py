@@ -3,8 +3,6 @@
 Source: docs/connect/switches.md.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterable, Sequence

@@ -37,8 +37,6 @@ Tests:
 - tests/ledgerd/file_checks/calls/test_conventions.py has seven formats of durations.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Works out the time zone of call files that name none, and doubts it where prices or the period depend on it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Recognises a file with a row for each SIP transaction instead of each call, such as a proxy's ``acc`` table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 

@@ -6,8 +6,6 @@ Imports and file checks both ask about them.
 Source: docs/connect/import.md, "Calls in doubt".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple

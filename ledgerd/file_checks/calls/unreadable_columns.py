@@ -4,8 +4,6 @@ Another column must not take its place: an invoice date instead of the start wou
 A name alone is not enough to refuse a file, because ``Answered`` may have yes or no, and ``Destination`` a country.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/reference/exports.md, "Further columns".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial

@@ -42,8 +42,6 @@ Tests:
 - tests/ledgerd/file_checks/exports/test_partial_records.py has the parts.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property, partial

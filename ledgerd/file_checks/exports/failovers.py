@@ -3,8 +3,6 @@
 Source: docs/reference/exports.md, "Failover".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain, groupby
 from operator import itemgetter

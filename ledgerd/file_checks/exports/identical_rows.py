@@ -6,8 +6,6 @@ a conference bridge or a dialler makes such calls honestly, and it also makes ov
 Source: docs/operate/duplicates.md, "Identical rows".
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

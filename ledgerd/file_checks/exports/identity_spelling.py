@@ -4,8 +4,6 @@ An identity must never change, or a second import would bill its call again. So 
 and does not depend on the code page in which the file is read and shown, which the user may correct.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Callable

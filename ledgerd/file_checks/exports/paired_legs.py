@@ -5,8 +5,6 @@ Such a file belongs to one partner, who is then billed for both rows.
 Source: docs/connect/import.md, "Calls in doubt".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.base.tables.phone_numbers import LAST_DIGITS

@@ -3,8 +3,6 @@
 Source: docs/reference/exports.md, "Questions".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds what an export leaves open, and the choices with which later exports are read in the same way."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, NamedTuple
 

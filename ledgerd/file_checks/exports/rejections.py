@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Rejected calls".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Calls in doubt".
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -20,8 +20,6 @@ Example. Two rows of complete, answered calls are equal in every cell. With a ca
 have occurrence 1. With no ID and times in whole seconds, they may be two calls, and have occurrences 1 and 2.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

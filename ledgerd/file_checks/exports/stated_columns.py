@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "The switch's own charges".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Finds the precision of the times and durations in an export."""
 
-from __future__ import annotations
-
 from math import gcd
 from typing import TYPE_CHECKING, Final
 

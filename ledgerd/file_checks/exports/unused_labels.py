@@ -3,8 +3,6 @@
 Source: docs/reference/exports.md, "Unused columns".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads a watched export in a process of its own, so that no file can stop the agent or hold on to its memory."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import sys

@@ -5,8 +5,6 @@ is counted if it does not. The grand total has the last word: if it is reached o
 without a further amount, that is done. What neither a sum nor the grand total accounts for is reported as a doubt.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass

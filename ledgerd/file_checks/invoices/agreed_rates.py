@@ -1,7 +1,5 @@
 """Names the deck's rates for the calls of some lines, with the last day of each that ends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime, time, timedelta, tzinfo
 from fractions import Fraction

@@ -4,8 +4,6 @@ A period is two dates joined by a word or a dash, dates labelled as its start an
 on which the invoice was issued and is due are not part of it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 A block is what a reader sees as one table: it continues across pages, and ends where a new title or a copy begins.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Adds up rated calls by what an invoice may group them by: prefix, destination, rate, day and telephone number."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import date, tzinfo
 from operator import add

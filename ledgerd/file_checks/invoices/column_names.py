@@ -1,7 +1,5 @@
 """The names that suppliers use for the columns of invoices."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.base.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names

@@ -43,8 +43,6 @@ Tests:
 - tests/ledgerd/file_checks/invoices/test_generated_invoices.py combines conventions at random.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal

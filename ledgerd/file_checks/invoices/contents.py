@@ -1,7 +1,5 @@
 """Reads the files of an invoice: as data if they are electronic invoices, else as tables."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.errors import InputError

@@ -1,7 +1,5 @@
 """What the supplier's rate deck says about the words on its invoice: which dollar is meant, and what is a place."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple, Self

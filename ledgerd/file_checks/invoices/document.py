@@ -4,8 +4,6 @@ Unlike a call file, an invoice may have several tables on one sheet: a summary, 
 at a header, which is a row of words above rows of numbers.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 import tempfile

@@ -4,8 +4,6 @@ A reading is right if the calls then have the invoice's minutes line by line, or
 no evidence, because it is what is being checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from statistics import median
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ the difference. Amounts are in 10^-4 of the currency, prices per
 minute in 10^-8.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from decimal import Decimal

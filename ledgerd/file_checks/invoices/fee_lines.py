@@ -1,7 +1,5 @@
 """Compares connection fees that have invoice lines of their own with the fees of our calls."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ledgerd.base.runtime.count_format import format_count

@@ -6,8 +6,6 @@ that it can, and prices the others.
 Source: docs/settle/invoices.md.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import date, tzinfo
 from pathlib import Path

@@ -3,8 +3,6 @@
 A cover sheet, an itemised list or a copy repeats amounts of the main table; ``accounting`` decides which.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

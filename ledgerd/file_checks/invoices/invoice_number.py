@@ -1,7 +1,5 @@
 """Finds the supplier's number of an invoice: after its label, or in the cell below it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise

@@ -44,8 +44,6 @@ Tests:
 - tests/ledgerd/file_checks/invoices/test_whole_invoices.py has damaged figures and the days of lines.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

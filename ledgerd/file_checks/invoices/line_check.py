@@ -38,8 +38,6 @@ Tests:
 - tests/ledgerd/file_checks/invoices/test_generated_invoices.py checks the sums on random invoices.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from datetime import date

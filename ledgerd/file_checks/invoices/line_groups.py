@@ -5,8 +5,6 @@ several lines a call belongs, the lines and their calls form one group. Lines th
 ``Outbound minutes`` or a date, share all the calls that no other line has.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The kinds of lines that an invoice has, and the words by which they are recognised."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ This happens if a supplier applies a new rate early or late, or has other peak h
 ours and another has fewer, although the calls are the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 from itertools import permutations

@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md, "Other charges".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self

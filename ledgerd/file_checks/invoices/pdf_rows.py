@@ -5,8 +5,6 @@ with nothing but the table, and invoices have neither, so columns are found here
 numbers of the rows stand. The cells of each row are in the order of the last header above it, also on a later page.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from bisect import bisect_left

@@ -21,8 +21,6 @@ It would count in UTC+1, which is usual for that currency, so that zone is offer
 Tests: tests/ledgerd/file_checks/invoices/test_billing_period.py, and test_firm_verdicts.py beside it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence

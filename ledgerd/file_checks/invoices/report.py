@@ -3,8 +3,6 @@
 Totals are the sums of the rounded amounts, so that a reader can add them up.
 """
 
-from __future__ import annotations
-
 import csv
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Checks the totals that an invoice prints against its lines, and accounts for every line."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import accumulate, combinations

@@ -1,7 +1,5 @@
 """Checks that an invoice and our calls describe the same traffic: enough of each must have a counterpart."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import date

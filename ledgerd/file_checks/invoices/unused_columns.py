@@ -3,8 +3,6 @@
 Each must follow from the others, as tax, a running total or an average does. Any other may change what a line costs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import combinations, pairwise

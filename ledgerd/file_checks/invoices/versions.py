@@ -5,8 +5,6 @@ Only an electronic invoice of type 384 says that it is a correction; see ``elect
 Source: docs/reference/invoice-files.md, "Several invoices".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import date
 from itertools import combinations, product

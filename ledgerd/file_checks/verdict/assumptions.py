@@ -4,8 +4,6 @@ An alternative reading is priced by running the whole check again with the optio
 note is therefore exactly what the user gets by giving these options.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from fractions import Fraction
 from typing import Any, Final, NamedTuple

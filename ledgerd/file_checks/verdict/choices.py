@@ -3,8 +3,6 @@
 Each field is named after its option. An empty value leaves the decision to the program.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

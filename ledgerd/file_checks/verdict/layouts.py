@@ -3,8 +3,6 @@
 Source: docs/connect/switches.md, "Change a profile".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final, NamedTuple
 

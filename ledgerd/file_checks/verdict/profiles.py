@@ -3,8 +3,6 @@
 Source: docs/settle/invoices.md, "Supplier profiles".
 """
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Mapping
 from functools import cache

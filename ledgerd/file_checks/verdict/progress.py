@@ -1,7 +1,5 @@
 """Lets a long check say what it is doing. Nothing is shown unless a caller listens."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

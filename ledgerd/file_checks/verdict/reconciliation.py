@@ -1,7 +1,5 @@
 """Accounts for every row of a file: each is counted under exactly one heading."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 

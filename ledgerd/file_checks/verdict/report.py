@@ -1,7 +1,5 @@
 """The layout that reports share: a verdict, the reconciliation, notes, tables, and how the files were read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from html import escape
 from typing import Final, NamedTuple

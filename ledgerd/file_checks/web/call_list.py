@@ -1,7 +1,5 @@
 """Lists the calls behind lines, for the page and for the dispute package."""
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Sequence

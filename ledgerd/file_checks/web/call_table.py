@@ -12,8 +12,6 @@
 A call that the two sides count under different lines has a row in each, so that the rows of a line add up to it.
 """
 
-from __future__ import annotations
-
 from datetime import tzinfo
 
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles

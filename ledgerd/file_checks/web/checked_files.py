@@ -1,7 +1,5 @@
 """Runs the invoice check or the comparison, and presents either as lines with two amounts and their calls."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """Describes the drop-down lists with which the user corrects the columns of each file."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path

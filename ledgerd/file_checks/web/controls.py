@@ -1,7 +1,5 @@
 """The page's controls: a label and a list of values for each field of ``Choices``, and a label for each column."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Final
 from zoneinfo import available_timezones

@@ -3,8 +3,6 @@
 Unlike the reports for the user, it has no notes on the files, because these may name other suppliers' trunks.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Formats a finished check for the page."""
 
-from __future__ import annotations
-
 from datetime import date, timedelta
 from decimal import Decimal
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Writes the dispute letter as a PDF. It names no file and no call of another supplier."""
 
-from __future__ import annotations
-
 import re
 from datetime import date
 from typing import Final, NamedTuple

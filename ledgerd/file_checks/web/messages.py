@@ -3,8 +3,6 @@
 Amounts are formatted text: the page shows them, and calculates none.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta, Raw, Struct

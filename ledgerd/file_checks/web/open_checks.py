@@ -3,8 +3,6 @@
 A process of its own can be cancelled at any point, and returns all its memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

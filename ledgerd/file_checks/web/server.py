@@ -3,8 +3,6 @@
 Source: docs/settle/invoices.md, "Security".
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib.resources
 import math

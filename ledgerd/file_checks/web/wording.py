@@ -1,7 +1,5 @@
 """Words errors and notes for the page, where a setting is a control with a label."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import cache

@@ -1,7 +1,5 @@
 """The process that runs one page's checks, and keeps the latest one open for its calls and its dispute package."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

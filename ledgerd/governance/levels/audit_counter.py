@@ -1,7 +1,5 @@
 """Counts the blocks of an audit, and notes the decisions among them, so that months can be judged as a node does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ledger.block import Header, SealedHeader

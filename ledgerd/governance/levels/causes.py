@@ -6,8 +6,6 @@ and the most bad calls merely the busiest one.
 Source: docs/operate/service-levels.md, "Find the cause of a breach".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple, get_args

@@ -6,8 +6,6 @@ differ from those in missing fields and in the division of negative numbers.
 Source: docs/spec/rules.md, "Service levels".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, get_args, get_type_hints

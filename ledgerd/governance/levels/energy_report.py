@@ -5,8 +5,6 @@ A carrier's groups are its customers, from the sums of its traffic. A node's are
 Source: docs/reference/energy.md, "The monthly report".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

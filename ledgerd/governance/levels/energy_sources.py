@@ -3,8 +3,6 @@
 Source: docs/reference/energy.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -7,8 +7,6 @@ here.
 Source: docs/operate/service-levels.md, "Verdicts".
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable
 from typing import Final

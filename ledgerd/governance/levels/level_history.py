@@ -4,8 +4,6 @@ The state has only the present rules. An audit sees every decision, and a node f
 because each header has the ID of the rules in force.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Source: docs/reference/energy.md, "The monthly report" and "Metered energy".
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from pathlib import Path

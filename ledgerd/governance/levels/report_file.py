@@ -3,8 +3,6 @@
 Source: docs/spec/level-report.md.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, Literal, NamedTuple
 
 import msgspec

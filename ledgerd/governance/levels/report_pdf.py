@@ -3,8 +3,6 @@
 Source: docs/operate/service-levels.md, "The monthly report".
 """
 
-from __future__ import annotations
-
 from calendar import month_name, monthrange
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/operate/service-levels.md, "The monthly report".
 """
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Source: docs/operate/service-levels.md, "Verdicts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 

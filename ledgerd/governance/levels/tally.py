@@ -1,7 +1,5 @@
 """Counts final blocks by member and day, for nodes and for audits alike."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import date

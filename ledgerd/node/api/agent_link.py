@@ -1,7 +1,5 @@
 """Gives the API's requests the node's agent, which starts after the API because it delivers its records through it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

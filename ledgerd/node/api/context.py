@@ -1,7 +1,5 @@
 """The settings of the API, and the objects that its request handlers share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads days and ranges of days from the query of a request. Days are in UTC, and are counted since 1970."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import date

@@ -1,7 +1,5 @@
 """Runs work that may outlast a request. The client repeats its request until it gets the result."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final

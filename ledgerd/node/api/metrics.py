@@ -4,8 +4,6 @@ Names follow Prometheus' conventions: base units, ``_total`` on counters. The ta
 generated from the help texts: run ``./scripts/make-reference`` after a change.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final

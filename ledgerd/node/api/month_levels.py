@@ -1,7 +1,5 @@
 """Finds the levels of a month in a running node's store."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

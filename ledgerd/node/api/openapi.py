@@ -1,7 +1,5 @@
 """All routes of a node's API, and the OpenAPI document that is generated from them."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import lru_cache
 from typing import Final

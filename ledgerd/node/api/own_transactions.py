@@ -11,8 +11,6 @@ The sender can then be ahead of the node in two ways, and must notice neither:
 Source: docs/develop/api.md, "Submit records".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Path and query parameters that several groups of routes share."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.base.http.routes import Parameter, between, text

@@ -3,8 +3,6 @@
 Source: docs/connect/own-number.md, "For the carrier"; the documentation of Kamailio's module auth_ephemeral.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 from base64 import b64encode

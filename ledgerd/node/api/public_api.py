@@ -5,8 +5,6 @@ It accepts no tokens, so a leaked token is useless from outside. It has only the
 Source: docs/operate/security.md, "The address for customers".
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from aiohttp import web

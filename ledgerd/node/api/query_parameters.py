@@ -6,8 +6,6 @@ would contain the keys of all members.
 Source: docs/develop/api.md, "Access".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

@@ -15,8 +15,6 @@ Only if the node lacks that transaction, or it has expired, does a repeat take t
 Source: docs/develop/api.md, "Submit records".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What a node knows of the routes under ``/v1/settlement``. Whoever starts the node passes them in."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Applies the option ``token_for_reading`` to a node's API. ``public_api`` stays open."""
 
-from __future__ import annotations
-
 from aiohttp import web
 from aiohttp.typedefs import Handler
 

@@ -1,7 +1,5 @@
 """Reads the vault for the API's requests, without blocking the event loop. Only the node's agent writes records."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Converts blocks, transactions and statuses to the JSON of the API."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import fields, is_dataclass
 from enum import Enum

@@ -3,8 +3,6 @@
 Source: docs/develop/architecture.md, "Life of a record".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -3,8 +3,6 @@
 Source: docs/operate/archive.md, "When a file is damaged".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -8,8 +8,6 @@ delete unused files.
 Source: docs/operate/archive.md, "Keep a year, archive the rest".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Source: docs/develop/architecture.md, "Calls in a process of their own".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace

@@ -5,8 +5,6 @@ The keys are read an hour at a time, newest first, and each is compared with tho
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache

@@ -6,8 +6,6 @@ submit it, see ``ledgerd.node.core.governance_turns``.
 Source: docs/spec/consensus.md, "Changing the rules".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -9,8 +9,6 @@ the quorum by at most one.
 Source: docs/operate/members.md, "Changes that would halt the chain".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final

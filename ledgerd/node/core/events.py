@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Events".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -6,8 +6,6 @@ Every node that found a fault keeps the evidence; one transaction is enough. The
 Source: docs/spec/consensus.md, "Faults and evidence".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads final blocks in order for those who follow the records: the export to Kafka, and the API's stream."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.held_blocks import read_held_blocks

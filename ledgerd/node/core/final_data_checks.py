@@ -6,8 +6,6 @@ they are verified too. Otherwise, a peer could make this node store a block that
 Source: docs/spec/protocol.md, "Backfill".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from consensus.block_checks import check_sealed_header

@@ -6,8 +6,6 @@ one has done so. A transaction that expired, or was only in an abandoned branch,
 Source: docs/spec/consensus.md, "Faults and evidence".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter, OrderedDict, deque

@@ -1,7 +1,5 @@
 """Reads the blocks that are still readable in an archive file, which may be damaged or missing."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ledger.errors import StoreDamaged, StoreError

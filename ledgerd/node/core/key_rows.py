@@ -1,7 +1,5 @@
 """Reads the record keys of the final chain from the store, for searches that are too wide for the engine's index."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

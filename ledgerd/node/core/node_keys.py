@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Sign a change".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final

@@ -11,8 +11,6 @@ ended before the restore are searched as far as an adapter lets two CDRs of a ca
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -10,8 +10,6 @@ request, and gossip would judge old transactions by today's rules. Either could 
 Source: docs/spec/protocol.md, "Backfill".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

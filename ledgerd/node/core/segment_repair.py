@@ -5,8 +5,6 @@ The damaged file is deleted last, so after a crash the repair simply starts agai
 Source: docs/operate/runbook.md, "The store is damaged".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

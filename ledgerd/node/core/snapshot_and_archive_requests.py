@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Snapshots"; docs/operate/archive.md, "Read archived blocks".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

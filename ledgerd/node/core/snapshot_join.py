@@ -3,8 +3,6 @@
 Source: docs/operate/history.md, "Three ways to join".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable

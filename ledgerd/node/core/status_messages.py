@@ -5,8 +5,6 @@ After a start, a node waits for these reports before it votes, so that it never 
 Source: docs/spec/protocol.md, "Peering".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from consensus.engine import Engine

@@ -7,8 +7,6 @@ first.
 Source: docs/operate/archive.md, "Read archived blocks".
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque

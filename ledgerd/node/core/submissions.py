@@ -1,7 +1,5 @@
 """A transaction that was submitted to the node, and what its submitter is told."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ delay blocks and votes.
 Source: docs/develop/architecture.md, "Life of a record".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "In a node".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -6,8 +6,6 @@ the node answers with the report, or closes the connection.
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """What a node uses of billing and the file checks. It imports neither, so its caller passes these in."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

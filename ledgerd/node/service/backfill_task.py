@@ -3,8 +3,6 @@
 Source: docs/operate/history.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import closing

@@ -6,8 +6,6 @@ the node, so this process always ends with the node.
 Source: docs/develop/architecture.md, "Calls in a process of their own".
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

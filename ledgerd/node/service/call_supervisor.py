@@ -5,8 +5,6 @@ A new process knows nothing about earlier calls. So for a minute, it tells no ot
 Source: docs/develop/architecture.md, "Calls in a process of their own".
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from typing import Final

@@ -7,8 +7,6 @@ During the rebuild, the node signs and confirms nothing, so the damaged index ca
 Source: docs/operate/runbook.md, "The store is damaged"; docs/adr/0028.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet

@@ -6,8 +6,6 @@ again, but none is lost.
 Source: docs/connect/kafka.md, "Final records".
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence

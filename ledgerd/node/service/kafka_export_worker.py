@@ -5,8 +5,6 @@ input is a socket to the node: the first message is an ``ExportTarget``, every o
 when the brokers have all of its records. The process ends when the socket is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Background tasks of a node: checks and repairs of stored data, archiving, the backfill, and the export to Kafka."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterator
 

@@ -1,7 +1,5 @@
 """Moves the transactions that the API of a release up to 1.8 had signed to the outbox, whose agent delivers them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/develop/architecture.md, "Pure cores, one driver".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

@@ -3,8 +3,6 @@
 Source: docs/operate/history.md, "Three ways to join".
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence

@@ -6,8 +6,6 @@ chain. The backfill restores the earlier blocks afterwards. Only without a snaps
 Source: docs/operate/runbook.md, "The store is damaged".
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Erasure receipts".
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -3,8 +3,6 @@
 Disks and archive files are read directly; the answers that nodes send to peers are checked as well.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Simulated nodes that run the real code for archives, repairs of damaged data, snapshots and backfills."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress

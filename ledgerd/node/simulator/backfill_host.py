@@ -1,7 +1,5 @@
 """What the backfill of a simulated node needs: the node itself, and the damaged index that a repair has replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from consensus.engine import Engine

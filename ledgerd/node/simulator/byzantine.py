@@ -5,8 +5,6 @@ votes for every branch, votes that build on an older certified block than its ea
 certificates without valid votes of a quorum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

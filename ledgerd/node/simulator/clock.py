@@ -1,7 +1,5 @@
 """Virtual time: a queue of scheduled actions, and the possibly wrong clocks of nodes."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from itertools import count

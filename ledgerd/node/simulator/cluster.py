@@ -1,7 +1,5 @@
 """Runs a plan on a simulated cluster: first with faults, then without, until all nodes have recovered."""
 
-from __future__ import annotations
-
 import traceback
 from collections import Counter
 from dataclasses import dataclass, field

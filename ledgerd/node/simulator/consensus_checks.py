@@ -3,8 +3,6 @@
 The checks share no code with the engine: they use only headers, signatures and entries of the state.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

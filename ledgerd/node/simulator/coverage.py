@@ -3,8 +3,6 @@
 ``tests/simulation`` requires that fixed seeds reach each of them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field

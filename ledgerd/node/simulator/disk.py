@@ -6,8 +6,6 @@ writes. So a batch is there if its write has returned; otherwise it is there com
 A disk that confirms writes and loses them is not simulated: its node counts as faulty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """An asyncio event loop on virtual time, in which the simulator runs coroutines of real nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import events
 from collections.abc import Callable, Coroutine, Iterator, MutableMapping

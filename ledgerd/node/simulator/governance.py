@@ -4,8 +4,6 @@ In whatever order the actions take effect, no voting set may have more dishonest
 at most one dishonest member, and PERMANENT_MEMBERS honest members never leave.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from random import Random

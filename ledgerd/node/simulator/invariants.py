@@ -3,8 +3,6 @@
 The checks use only what can be seen from outside: messages that nodes send, events of engines, and disks after a crash.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A connection uses the send queue and the pieces of real nodes. Below them, TCP i
 socket with unsent data, packets that share each node's link with those of its other connections, and delivery in order.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

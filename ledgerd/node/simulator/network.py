@@ -3,8 +3,6 @@
 The message types at the end of this module are for ``SimNode``, which uses a simpler protocol than real nodes.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Like the driver of a real node, it writes to disk before it sends. It may crash 
 write, and between two messages. Only the store survives a crash.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from random import Random

@@ -4,8 +4,6 @@ Random decisions during the run, such as delays of messages, depend on the seed 
 exactly.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from itertools import pairwise
 from random import Random

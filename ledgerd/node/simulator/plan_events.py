@@ -1,7 +1,5 @@
 """The types of events in the plan of a simulation."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Annotated
 

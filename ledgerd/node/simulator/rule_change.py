@@ -1,7 +1,5 @@
 """Simulates rule changes: a decision on new rules, programs of two versions, and records with corrected codecs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The command ``ledgerd sim``: runs one schedule and prints its transcript, or runs many schedules on all cores."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

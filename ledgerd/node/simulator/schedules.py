@@ -1,7 +1,5 @@
 """Selects the type of schedule (simulated run) for each seed, and runs many schedules in several processes."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

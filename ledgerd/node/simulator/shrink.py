@@ -4,8 +4,6 @@ Parts are removed, largest first, as long as the same invariant is violated. As 
 plan, each attempt is made with several seeds.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """A simulated archive of old blocks, for one node or for all. It may be unavailable or full, or may damage files."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

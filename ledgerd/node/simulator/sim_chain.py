@@ -3,8 +3,6 @@
 To be fast, producers sign with a hash instead of a real signature, and each transaction is checked once for all nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache, lru_cache
 from hashlib import sha256

@@ -3,8 +3,6 @@
 Lines are formatted only when somebody reads them, because most transcripts are never read.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Any
 

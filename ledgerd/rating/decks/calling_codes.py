@@ -1,7 +1,5 @@
 """Finds the country code with which a number or a prefix begins."""
 
-from __future__ import annotations
-
 from functools import cache
 
 

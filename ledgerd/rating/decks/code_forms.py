@@ -3,8 +3,6 @@
 The names of the destinations are the evidence: a code must begin with the calling code of the country in its row.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from os.path import commonprefix

@@ -1,7 +1,5 @@
 """The names that carriers use for the columns of rate decks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final

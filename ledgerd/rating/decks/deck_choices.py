@@ -1,7 +1,5 @@
 """What a user can decide about how a rate deck is read: the answers to the questions that it leaves open."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal, NamedTuple
 

@@ -32,8 +32,6 @@ Tests: tests/ledgerd/rating/decks/test_deck_terms.py, and test_deck_reading.py, 
 test_price_conditions.py beside it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal

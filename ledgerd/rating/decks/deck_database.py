@@ -1,7 +1,5 @@
 """Prepares a deck's table, and a database that reads a deck of any accepted size within a fixed amount of memory."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Iterator

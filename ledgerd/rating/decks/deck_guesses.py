@@ -25,8 +25,6 @@ Tests: tests/ledgerd/rating/decks/test_deck_terms.py and test_deck_reading.py be
 tests/ledgerd/file_checks/invoices/test_misleading_layouts.py.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path

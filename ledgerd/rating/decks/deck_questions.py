@@ -1,7 +1,5 @@
 """The questions that a deck leaves open, and the settings that answer them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import sha256
 from typing import Final

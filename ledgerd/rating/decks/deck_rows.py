@@ -9,8 +9,6 @@ It has the columns of ``price_list`` other than ``length``, and:
                  row says applied before it, which counts only if no other is known
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Reads one table of a rate deck into ``deck_row``, with the questions that it leaves open."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

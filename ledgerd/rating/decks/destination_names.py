@@ -4,8 +4,6 @@
 country, found in any language, and further words. Names of different countries never match.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Asks about the columns of a deck that look like further rates or increments, and differ from those that apply."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/settle/rate-decks.md, "Increments and units".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ A name in a note stands for the destinations whose names begin with it, and the 
 text, each such note is a question until the user confirms it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The hours in which peak rates apply, as decks and users write them."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 from typing import Final, NamedTuple

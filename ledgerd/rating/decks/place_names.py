@@ -1,7 +1,5 @@
 """Reads parts of the place names in the library ``phonenumbers``. An ordinary import loads all, which takes 100 MB."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from importlib.util import module_from_spec, spec_from_file_location
 from itertools import count

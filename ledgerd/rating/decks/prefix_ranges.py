@@ -1,7 +1,5 @@
 """Converts a range of prefixes, such as ``4400000000-4499999999``, to a short list of prefixes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 LISTED_PREFIXES_MAX: Final = 100

@@ -4,8 +4,6 @@ A price list has at most one of these kinds. Its column ``condition`` says which
 condition is for all calls to the prefix that meet no other condition.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from functools import cache

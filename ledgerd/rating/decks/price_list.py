@@ -16,8 +16,6 @@
 A call is priced by the longest prefix that is valid when it is answered.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace

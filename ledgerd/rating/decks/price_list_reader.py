@@ -36,8 +36,6 @@ Tests: tests/ledgerd/rating/decks/test_price_list.py, and test_price_conditions.
 test_deck_reading.py, test_further_rates.py and test_ended_codes.py beside it.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -5,8 +5,6 @@ A column of prices or amounts has one currency and one unit. A cell that states 
 Source: docs/settle/rate-decks.md, "Columns".
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Sequence

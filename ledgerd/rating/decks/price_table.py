@@ -1,7 +1,5 @@
 """Turns the rows of one or several decks into the table ``price_list``, by the rule in ``rate_layers``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """Passes rates that have already been read, such as those of an agreement, to code that expects a rate deck's file."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterable, Sequence
 from pathlib import Path, PosixPath

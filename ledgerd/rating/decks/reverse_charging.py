@@ -1,7 +1,5 @@
 """Refuses decks for toll-free calls that the called party pays for. Their rates would be billed to the wrong side."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final

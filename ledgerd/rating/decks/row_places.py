@@ -1,7 +1,5 @@
 """Tells the user where a row of a deck is. Rows are numbered through all the sheets that make up a table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Reads when each row of a deck applies: its dates, times and zone, and whether it closes or blocks its code."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Reads the text that a rate deck has apart from its table: on other sheets, and in notes attached to cells."""
 
-from __future__ import annotations
-
 import csv
 import html
 import re

@@ -1,7 +1,5 @@
 """The SQL for what a call costs, given its ``seconds`` and the columns of its rate in ``price_list``."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ledgerd.rating.decks.increments import CallRounding

@@ -1,7 +1,5 @@
 """Calculates the prices of calls by the SQL table ``price_list``."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.rating.decks.price_conditions import CONDITION_SEPARATOR, FALLBACK_CONDITIONS

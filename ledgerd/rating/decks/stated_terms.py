@@ -3,8 +3,6 @@
 Each sentence is kept with the effect that it had, so that no text changes a price without being shown.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice

@@ -3,8 +3,6 @@
 The other cells of the column decide. If they do not, the user is asked.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ A column that the user named is refused, dates or codes get a warning, and text 
 Source: docs/settle/rate-decks.md, "Columns".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 They are not interpreted. Any amount, percentage or duration that may apply to calls puts the result in doubt.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the time zone in a deck's title, column name or cell."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import Final

@@ -5,8 +5,6 @@
 Source: docs/settle/rate-decks.md. Tests: tests/ledgerd/rating/schedule/test_billed_duration.py.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ledgerd.rating.schedule.rates import Rate

@@ -1,7 +1,5 @@
 """Compares rates: which codes are new, dearer, cheaper, removed or blocked."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from heapq import merge
 from itertools import groupby

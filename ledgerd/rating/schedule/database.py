@@ -12,8 +12,6 @@ only the prefixes in which it differs from the previous one of its series. What 
 needs no transaction.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3

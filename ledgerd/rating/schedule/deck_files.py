@@ -1,7 +1,5 @@
 """Writes the rows of a deck in the form that a schedule stores, and reads them back."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import accumulate, groupby, islice

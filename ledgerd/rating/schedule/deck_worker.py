@@ -1,7 +1,5 @@
 """Reads a rate deck for a schedule in the limited worker."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from ledgerd.base.runtime.limited_worker import read_within_limits

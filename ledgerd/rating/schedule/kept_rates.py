@@ -1,7 +1,5 @@
 """Keeps the rates that recent batches of calls have needed, because most calls go to a few destinations."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the price conditions that a single call meets, as ``decks.price_conditions`` does in SQL."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import cache, lru_cache

@@ -6,8 +6,6 @@ the deck, however few the calls are.
 Source: docs/settle/rate-decks.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, cast
 

@@ -1,7 +1,5 @@
 """Writes the rates of a tariff as the table by which the checks of files price calls."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """What a rate schedule consists of: tariffs, the decks that were uploaded for them, and their rates."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Reads a user's rate deck into a file that a schedule can preview or store."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

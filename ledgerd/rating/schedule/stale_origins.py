@@ -6,8 +6,6 @@ rate only if it has the same list.
 Source: docs/settle/rate-decks.md, "Amendments with origins".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "How decks combine".
 """
 
-from __future__ import annotations
-
 import hmac
 import sqlite3
 from collections.abc import Collection, Sequence

@@ -4,8 +4,6 @@ Nothing combined is stored. So a correction of an old deck cannot disturb later 
 it out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Reads the rates of one tariff over time, wherever they are kept."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice

@@ -3,8 +3,6 @@
 Source: docs/spec/carrier-checkpoints.md, "Rates".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection
 from hashlib import sha256

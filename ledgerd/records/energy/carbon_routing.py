@@ -5,8 +5,6 @@ Only integers. Carbon intensities are from the included tables, and never downlo
 Source: docs/reference/energy.md, "Where to carry a call".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each figure has a year and a source; docs/reference/energy.md lists them. All ca
 published figure applies to other operators' servers, so ``SITE_ASSUMPTIONS`` has a round one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/reference/energy.md, "Conferences".
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ledger.cdr import Conference, ConferenceTopology, EnergyBoundary, EnergyMethod

@@ -1,7 +1,5 @@
 """Computes the energy and carbon of calls and streaming sessions, as a carrier has configured it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import lru_cache
 

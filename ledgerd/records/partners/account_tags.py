@@ -5,8 +5,6 @@ Only the carrier reads that chain, so its partner references need not hide which
 Source: docs/operate/settlement-service.md, "What is stored".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from hashlib import sha256

@@ -6,8 +6,6 @@ gets the same one. It reveals no more than the call's commitment, which is on th
 Source: docs/adr/0061.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

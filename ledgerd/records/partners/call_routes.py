@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Derives the daily keys of partner references. Each day is one hash after the last, so results are kept."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

@@ -6,8 +6,6 @@ again after a change of trunks would count twice, and every member could see whi
 Source: docs/operate/pairs.md, "Add a trunk".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Calls with partners".
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections import defaultdict

@@ -5,8 +5,6 @@ No partner reads that chain, so a partner reference has the mark in place of the
 Source: docs/spec/carrier-checkpoints.md.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import sha256
 from typing import Final, NamedTuple

@@ -8,8 +8,6 @@ private has opened.
 Source: docs/connect/agent.md, "Call destinations".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from functools import cache

@@ -3,8 +3,6 @@
 A damaged table cannot be dropped in the commit that creates its replacement, because the whole commit would fail.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager

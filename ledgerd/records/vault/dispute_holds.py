@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Dispute hold".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final

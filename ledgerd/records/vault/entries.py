@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -7,8 +7,6 @@ database on disk or in a backup reveal nothing. The chain has only salted commit
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ A key is reported if no segment or row needs it. The check changes nothing.
 Source: docs/operate/privacy.md, "Verify an erasure".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path

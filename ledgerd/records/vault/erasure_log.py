@@ -5,8 +5,6 @@ The entries are written in the same commit as the erasure, so a crash cannot sep
 Source: docs/operate/privacy.md, "Erasure receipts".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from itertools import groupby

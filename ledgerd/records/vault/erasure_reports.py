@@ -5,8 +5,6 @@ A report is stored in the same commit that marks its log entries as reported. So
 Source: docs/operate/privacy.md, "Erasure receipts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ An index of digits would avoid reading every piece, but could not cover every sp
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -6,8 +6,6 @@ fields. The table is created with its first row. Functions raise StoreError.
 Source: docs/develop/api.md, "Expired records".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple

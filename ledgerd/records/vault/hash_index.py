@@ -10,8 +10,6 @@ match the source is rebuilt from the source. So it needs no log of its own, and 
 Source: docs/adr/0057.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

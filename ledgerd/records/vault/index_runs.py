@@ -12,8 +12,6 @@ The CRC starts from the page's number, so a page of zeros or a misplaced page is
 Source: docs/adr/0057.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from bisect import bisect_left, bisect_right

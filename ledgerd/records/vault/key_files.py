@@ -17,8 +17,6 @@ Records that a dispute hold keeps after their keys were erased have new keys, in
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

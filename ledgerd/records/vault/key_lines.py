@@ -7,8 +7,6 @@ find out which records belonged to the number.
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -3,8 +3,6 @@
 Only the member, who has the key, can test whether a hash belongs to a certain phone number.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.batch_crypto import hmac_each

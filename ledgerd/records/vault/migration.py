@@ -9,8 +9,6 @@ So a new database is written, and replaces the old one when it is complete. Afte
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Reads the table in which a node's vault may still have transactions of its API that are not final."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ledgerd.records.vault.vault import Vault

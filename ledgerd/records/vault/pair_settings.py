@@ -1,7 +1,5 @@
 """A member's trunks, and what it knows of the other members' pair keys and trunks. The vault stores them encrypted."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import msgspec

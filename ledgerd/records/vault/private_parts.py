@@ -7,8 +7,6 @@ commitment on the chain.
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads the private fields of a vault's latest calls, from which trunks are suggested."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -6,8 +6,6 @@ records. They are in a ``HashIndex`` beside the database instead.
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Iterator, Sequence
 from itertools import chain

@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -7,8 +7,6 @@ whether a number occurs in the records of those days.
 Source: docs/operate/privacy.md, "Links".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Retention".
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterable

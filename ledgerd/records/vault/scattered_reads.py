@@ -4,8 +4,6 @@ Each system call releases the interpreter lock, and then has to wait for it whil
 are therefore read together.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import Final

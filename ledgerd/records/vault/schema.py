@@ -17,8 +17,6 @@ Formats:
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/adr/0057.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

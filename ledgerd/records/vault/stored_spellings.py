@@ -5,8 +5,6 @@ parties, so the exact text is needed to find one. Therefore each form of the num
 in the vault's calls.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 A copy is therefore either current or unreadable, and an erasure reaches it without knowing where it is.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 

@@ -32,8 +32,6 @@ A row and a key for each call or person would be simpler, but take several times
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence

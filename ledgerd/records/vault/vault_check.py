@@ -6,8 +6,6 @@ is decrypted once for all its records, and only old rows and the records that it
 Source: docs/operate/runbook.md, "The store is damaged".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import suppress

@@ -5,8 +5,6 @@
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 import time

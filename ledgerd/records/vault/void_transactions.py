@@ -6,8 +6,6 @@ finds the record that counted. The times are public on the chain.
 Source: docs/operate/release-notes.md, "From earlier releases".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Source: docs/reference/configuration.md, "Energy".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import Annotated, Any

@@ -3,8 +3,6 @@
 Source: docs/reference/configuration.md, "Options".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import field

@@ -6,8 +6,6 @@ the help of each option and the docstring below it: run ``./scripts/make-referen
 Source: docs/reference/configuration.md, "Options"; of the agent docs/reference/configuration.md, "A separate agent".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import Field, dataclass, fields, replace

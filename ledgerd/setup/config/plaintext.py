@@ -3,8 +3,6 @@
 Source: docs/operate/network.md, "TLS for the API".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

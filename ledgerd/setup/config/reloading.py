@@ -3,8 +3,6 @@
 Source: docs/reference/configuration.md, "Change options without a restart".
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

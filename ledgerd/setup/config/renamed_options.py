@@ -1,7 +1,5 @@
 """The former names of options, each with its present one. They are refused, unless ``upgrades`` converts their file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final

@@ -4,8 +4,6 @@ Each is a real ``ledger-agent`` on one core that receives answered calls from Ka
 that says final at once. Run it alone with ``./scripts/bench --child agent_aged``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

@@ -1,7 +1,5 @@
 """What a sender gets that posts CDRs to a node's API, and waits for each answer."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import tempfile

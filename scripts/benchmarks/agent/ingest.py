@@ -3,8 +3,6 @@
 A real ``ledger-agent`` on one core of its own; the proxies, and a ledger that says final at once, on the others.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

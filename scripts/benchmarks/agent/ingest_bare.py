@@ -1,7 +1,5 @@
 """The agent's HTTP server with nothing behind it: each post is answered as if it had been kept."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable

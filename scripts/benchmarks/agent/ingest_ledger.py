@@ -1,7 +1,5 @@
 """A ledger that takes every transaction and says at once that it is final: what is measured is the agent before it."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

@@ -3,8 +3,6 @@
 Each connection has one post under way. What is counted is answers with status 202, and how long each took.
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

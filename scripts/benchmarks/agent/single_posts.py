@@ -1,7 +1,5 @@
 """Kamailio's CDRs that proxies post one at a time to an agent, until they are final at a real node."""
 
-from __future__ import annotations
-
 import re
 import time
 from typing import Final

@@ -1,7 +1,5 @@
 """What a node spends on a CDR that a proxy posts by itself, at a steady rate far below the node's limit."""
 
-from __future__ import annotations
-
 import secrets
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """A vault that has grown old: the cost of another record, and the time to find and to erase a number's calls."""
 
-from __future__ import annotations
-
 import os
 import random
 import statistics

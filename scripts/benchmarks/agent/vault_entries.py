@@ -1,7 +1,5 @@
 """Makes vault entries as an agent does, also on releases before vault format 10."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from importlib import import_module

@@ -3,8 +3,6 @@
 Load generator, agent and node share two cores, as on a carrier's small machine.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

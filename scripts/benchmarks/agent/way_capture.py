@@ -1,7 +1,5 @@
 """Reading a packet capture: ``ledgerctl check`` beside tshark, each as a whole process."""
 
-from __future__ import annotations
-
 import resource
 import shutil
 import struct

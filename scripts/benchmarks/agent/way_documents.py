@@ -4,8 +4,6 @@ About half of the calls are answered, most of these have quality where the platf
 those of many subscribers.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import struct

@@ -1,7 +1,5 @@
 """``ledger-verify`` over a data directory opened and derived again: with one job, and with two."""
 
-from __future__ import annotations
-
 import os
 import resource
 import tempfile

@@ -1,7 +1,5 @@
 """Whether the memory of an audit grows with the chain."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """One receipt: made from a node's directory, and verified with the genesis alone."""
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The second implementation on one core: an export of normal traffic, read and verified in plain Python."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from dataclasses import dataclass

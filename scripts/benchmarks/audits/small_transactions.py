@@ -1,7 +1,5 @@
 """Chains of small transactions, as proxies that post each call make them, and the cost of auditing their blocks."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from contextlib import closing

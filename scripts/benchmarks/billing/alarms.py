@@ -1,7 +1,5 @@
 """Alarms from CDRs, through a whole service: the incidents found, and the innocent changes misjudged."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import redirect_stdout
 from io import StringIO

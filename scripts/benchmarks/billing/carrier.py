@@ -1,7 +1,5 @@
 """The way that a carrier's calls take: from a CDR posted to ``ledgerd serve`` to its line in the account."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

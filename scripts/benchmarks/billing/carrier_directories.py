@@ -1,7 +1,5 @@
 """Creates the directories of a carrier and its partners, using only modules that release 1.1.0 has too."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Two carriers with one chain and an agreement, each a real ``ledgerd serve``, and the calls between them."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

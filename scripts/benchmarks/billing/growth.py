@@ -1,7 +1,5 @@
 """Ordinary tasks on one open month, after closed months with 100,000 calls and with ten times as many."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """The jobs of a month with three million attempts, beside those of a month with a tenth of them."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """What a carrier does with a recorded month. A job raises RuntimeError if its result is not the model's."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import timedelta

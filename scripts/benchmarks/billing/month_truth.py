@@ -1,7 +1,5 @@
 """What the model says about a recorded month, before and after a backdated deck."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from datetime import timedelta

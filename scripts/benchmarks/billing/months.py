@@ -1,7 +1,5 @@
 """The reference carrier over three past months, under a clock that is set to its calls."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource

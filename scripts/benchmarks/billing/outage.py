@@ -4,8 +4,6 @@ The first minutes pass in real time, at 5 calls a second. After that, the wall c
 has only a part of its 432,000 calls.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """One installation with a private chain for each of 20 partners: its cost for a call, and when it is idle."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

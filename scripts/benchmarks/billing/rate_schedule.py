@@ -1,8 +1,6 @@
 """The rate schedule at real sizes: a year of weekly decks, large US decks, and a deck beyond the limit."""
 # ruff: noqa: S311 - the rates are made up
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

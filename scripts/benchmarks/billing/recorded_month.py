@@ -4,8 +4,6 @@ The calls of a batch follow from its number. An interrupted recording therefore 
 again, of which the service drops what it already has.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -5,8 +5,6 @@ prices for callers from within and outside the EEA, the other side's clock is 41
 a Call-ID of its own. Each kind of difference is in one call of a thousand, and must be found.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from pathlib import Path

@@ -5,8 +5,6 @@ calls went comes from a table, as an agent on another machine would tell it. Wha
 bytes and the commit of the tables on disk.
 """
 
-from __future__ import annotations
-
 import gc
 import tempfile
 import time

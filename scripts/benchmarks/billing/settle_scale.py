@@ -7,8 +7,6 @@ return them. Each figure is measured in a process of its own, so that its memory
 """
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 import gc
 import random
 import resource

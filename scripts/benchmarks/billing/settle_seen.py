@@ -4,8 +4,6 @@ Both agents are handed the same call, one of them with a minute more of talk. Th
 the block with the second record is final on the carrier's node until its tables have the difference.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import tempfile

@@ -3,8 +3,6 @@
 All five read one Kafka topic at the same time, so a change in the machine's speed affects them alike.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -5,8 +5,6 @@ in the page's order, after each partner has had new calls.
 """
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 import tempfile
 import time
 from contextlib import closing

@@ -4,8 +4,6 @@ Recording so many calls would take hours, so the legs are written straight into 
 reference carrier's shares of answers and failovers. The service's code then sums them and answers each view.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The reference carrier with 20 partners: the CPU time and the space for a transit call."""
 
-from __future__ import annotations
-
 import time
 from operator import sub
 from typing import Final

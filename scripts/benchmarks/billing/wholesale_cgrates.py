@@ -1,7 +1,5 @@
 """The CPU time of the service and of CGRateS, for transit calls that are simple enough for both."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator, Sequence

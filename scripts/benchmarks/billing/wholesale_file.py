@@ -1,7 +1,5 @@
 """Checking a supplier's call file against its account, beside ``ledgerctl compare`` with an export of our calls."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The reference carrier with 200 partners: what they cost when idle, at the start, for a call and on the start page."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from functools import partial

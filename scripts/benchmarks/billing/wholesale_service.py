@@ -1,7 +1,5 @@
 """The reference carrier in a ``ledgerd serve`` of its own, and what the ``wholesale`` parts measure of it."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 import time

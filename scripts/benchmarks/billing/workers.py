@@ -1,7 +1,5 @@
 """The reference carrier with workers: how much of the work they take from the service."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """CGRateS 0.10 as a rating engine: it prices each call for its customer and its supplier, and stores both."""
 
-from __future__ import annotations
-
 import csv
 import json
 import socket

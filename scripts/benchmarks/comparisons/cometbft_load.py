@@ -1,7 +1,5 @@
 """The submitter for CometBFT. Like ``load``, it posts, and watches what is in a block on all validators."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

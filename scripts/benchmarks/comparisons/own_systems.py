@@ -1,7 +1,5 @@
 """The ledger itself, under the loads that its peers have."""
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import tempfile

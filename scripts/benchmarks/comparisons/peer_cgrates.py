@@ -1,7 +1,5 @@
 """CGRateS: takes CDRs, as a charging system does, and keeps them in memory or in PostgreSQL."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

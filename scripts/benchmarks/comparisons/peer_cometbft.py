@@ -1,7 +1,5 @@
 """CometBFT: four validators with the application in ``feeders/cometbft``, under the loads that our four nodes get."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

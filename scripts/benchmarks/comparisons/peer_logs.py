@@ -1,7 +1,5 @@
 """Logs on one machine that prove what they hold: Tessera, a Merkle log, and immudb, a key-value store on one."""
 
-from __future__ import annotations
-
 import statistics
 import subprocess
 import tempfile

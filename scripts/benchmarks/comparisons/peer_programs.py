@@ -1,7 +1,5 @@
 """The programs that the ledger is compared with: built from their Go modules, kept for the next run, and run here."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

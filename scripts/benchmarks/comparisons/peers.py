@@ -1,7 +1,5 @@
 """The ledger beside what a carrier could take instead: the same records, on the same machine, one after the other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

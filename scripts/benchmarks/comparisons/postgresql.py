@@ -1,7 +1,5 @@
 """A PostgreSQL server with its default settings, for the programs that the ledger is compared with."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

@@ -1,7 +1,5 @@
 """What one system did with the records, and the table that holds several against each other."""
 
-from __future__ import annotations
-
 import statistics
 import sys
 from collections.abc import Callable

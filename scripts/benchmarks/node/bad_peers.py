@@ -1,7 +1,5 @@
 """What a member costs a node that sends it nothing of use, as fast as it can: by kind, in percent of a core."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -4,8 +4,6 @@ Runs with and without them take turns, and the quickest of each counts, so that 
 alike.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The hour is sealed by the node's engine on a simulated clock, so it takes only a
 starts from that store and takes the next minutes. It has no peers, no API and no table of records.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import random

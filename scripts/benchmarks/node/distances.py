@@ -1,7 +1,5 @@
 """How soon a record is final among four producers, from near ones to those whose round trip exceeds a slot."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import statistics

@@ -1,7 +1,5 @@
 """The electricity that a thousand records take: in this ledger, and by proof of work on the same cores."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

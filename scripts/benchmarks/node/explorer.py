@@ -1,7 +1,5 @@
 """The explorer's first page in a real browser with two million records behind the node, and what an open page costs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import statistics

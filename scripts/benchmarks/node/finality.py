@@ -1,7 +1,5 @@
 """How soon a block is final with 4, 7 and 21 producers, what a change of the voting set adds, and what votes cost."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

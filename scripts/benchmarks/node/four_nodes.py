@@ -1,7 +1,5 @@
 """Four nodes on this machine and one submitter, for a minute: records final everywhere, and how fast."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections import deque

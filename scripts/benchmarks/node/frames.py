@@ -1,7 +1,5 @@
 """What a frame between two peers costs of a core: the real transports and handshake, over loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

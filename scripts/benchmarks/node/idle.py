@@ -1,7 +1,5 @@
 """What a node costs that has nothing to do: alone as ``ledgerd --dev``, and as one of four."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -3,8 +3,6 @@
 The routes come from the API's own table, so a new one is timed without an entry here. The slowest rows come first.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

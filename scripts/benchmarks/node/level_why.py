@@ -1,7 +1,5 @@
 """``ledgerctl level why`` on an uncompiled node: its time, its memory, and the slots missed meanwhile."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """Service levels on a node with a million records: counting them after a vote, and answering from the counts."""
 
-from __future__ import annotations
-
 import statistics
 import subprocess
 import sys

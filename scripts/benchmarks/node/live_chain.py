@@ -3,8 +3,6 @@
 Seven members send five million records a day, each through an agent that signs once a second.
 """
 
-from __future__ import annotations
-
 import random
 import tempfile
 from contextlib import closing

@@ -1,7 +1,5 @@
 """How soon a CDR that comes alone is final among four real nodes on one machine."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import tempfile

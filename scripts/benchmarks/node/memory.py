@@ -1,7 +1,5 @@
 """Whether a node's memory grows with its chain: one process, dense traffic, in the order of their calls."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

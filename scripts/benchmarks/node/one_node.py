@@ -3,8 +3,6 @@
 Checking, hashing, syncing and LevelDB's own threads all share the core that the process is bound to.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """One node that is handed five times what it can take, by senders that come back at once when they are told to wait."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

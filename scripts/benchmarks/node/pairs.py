@@ -1,7 +1,5 @@
 """``ledgerctl pairs`` on an uncompiled node: its time, its memory, and the slots missed meanwhile."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """The same job by proof of work: miners check the same transactions and seal a block a second, each on the others'."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import time

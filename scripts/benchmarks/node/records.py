@@ -1,7 +1,5 @@
 """Records found and taken out: a real ``ledgerd`` with a chain behind it, asked over HTTP, and ``ledgerctl export``."""
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

@@ -4,8 +4,6 @@ The mix is that of ``synthetic_records``: about half of the calls answered, a fi
 half of the rest rated by the E-model and half by rtpengine's formula.
 """
 
-from __future__ import annotations
-
 import gc
 import time
 from collections.abc import Callable

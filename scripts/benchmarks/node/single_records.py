@@ -1,7 +1,5 @@
 """Four nodes on this machine and transactions of one record each: many members, each with few calls."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections import deque

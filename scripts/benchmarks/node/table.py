@@ -3,8 +3,6 @@
 Run it alone with ``PYTHONPATH=scripts python -m benchmarks --child table``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import resource

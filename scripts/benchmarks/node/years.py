@@ -5,8 +5,6 @@ the votes of both. A job's cost includes that of the node which answers it. The 
 file for each day would take longer to build than all the rest.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

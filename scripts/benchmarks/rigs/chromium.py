@@ -3,8 +3,6 @@
 Source: https://chromedevtools.github.io/devtools-protocol/.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -7,8 +7,6 @@ files are counted by the kernel, less the program's own code. Two background job
 scrubber does not run, and the backfill waits until the benchmark releases it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 import runpy

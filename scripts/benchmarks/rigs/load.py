@@ -1,7 +1,5 @@
 """The submitter: posts signed transactions to one node and watches on all nodes what becomes final, and when."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Seals a valid chain of several producers in past slots, much faster than real time."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Real ``ledgerd`` processes, and what they take of the machine, read from ``/proc``."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A chain of one member in this process: the real node on disk, without peers and without HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

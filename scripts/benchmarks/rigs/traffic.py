@@ -4,8 +4,6 @@ Making a record costs far more than checking one, so the encoded records are kep
 and found there by the next run of the same day with the same generator.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

@@ -6,8 +6,6 @@ its writes take of the disk, is measured and passes on the clock of that node al
 its turn at which it was sent and arrives ``delay_ms`` later, encoded and decoded as on the wire.
 """
 
-from __future__ import annotations
-
 import gc
 import heapq
 import itertools

@@ -1,7 +1,5 @@
 """Widens a load until its rate stops rising, so that a figure is the system's limit, and not the load generator's."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

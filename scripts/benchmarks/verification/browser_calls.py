@@ -1,7 +1,5 @@
 """Calls between browsers of two carriers: how soon it rings, and how soon the record of a call is final."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tempfile

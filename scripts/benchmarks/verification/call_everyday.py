@@ -3,8 +3,6 @@
 Nobody who calls from a ported, shared or roaming number may be refused, nor anybody whose call is forwarded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

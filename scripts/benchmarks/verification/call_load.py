@@ -4,8 +4,6 @@ As Kamailio does with docs/kamailio/calls.cfg, they let a call wait for its node
 of each one, be it late.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

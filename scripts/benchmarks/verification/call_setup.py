@@ -1,7 +1,5 @@
 """What it adds to a real call that two carriers arrange it: through Kamailio on both sides, with nodes and without."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Calls arranged between four carriers: how soon a proxy knows whether a call is genuine, and whether that is right."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import multiprocessing

@@ -5,8 +5,6 @@ another and the length of a call, for each customer and country (as in the modul
 set as well as an operator could: for households, offices and call centres by themselves, just above the first week.
 """
 
-from __future__ import annotations
-
 import heapq
 import time
 from collections import Counter, deque

@@ -4,8 +4,6 @@ The carrier is British: households, offices, call centres. Some of what honest p
 television, New Year's Eve, news from abroad, a campaign in a country that was never called, a new conference number.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterator

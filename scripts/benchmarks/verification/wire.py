@@ -1,7 +1,5 @@
 """How soon one carrier's node knows what another one says of a call: idle, and while both take in records."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

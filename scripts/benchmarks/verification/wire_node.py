@@ -5,8 +5,6 @@ Run as ``python -m benchmarks.verification.wire_node --config NODE.toml`` in the
 here, both in microseconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """The chain that the ``wan`` benchmarks measure: real nodes on emulated wide-area links."""
 
-from __future__ import annotations
-
 import functools
 import sys
 import tempfile

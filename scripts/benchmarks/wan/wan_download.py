@@ -1,7 +1,5 @@
 """How much a new node downloads when it catches up from three peers over 2 Mbit/s."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.wan.links import Conditions

@@ -1,7 +1,5 @@
 """What a node concludes about its clock while it submits more than its link can carry. All nodes share one clock."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finality of four nodes over good wide-area links."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

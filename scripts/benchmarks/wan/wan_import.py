@@ -1,7 +1,5 @@
 """The other members' finality while one of four nodes is down, and another imports a file over 2 Mbit/s."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

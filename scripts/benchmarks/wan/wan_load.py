@@ -1,7 +1,5 @@
 """The load of the ``wan`` benchmarks: each member submits records to its own node, and notes when they are final."""
 
-from __future__ import annotations
-
 import itertools
 import statistics
 import threading

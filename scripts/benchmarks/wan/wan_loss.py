@@ -1,7 +1,5 @@
 """Finality of four nodes at 2,000 records a second, while 2 % of the packets are lost in each direction."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Final

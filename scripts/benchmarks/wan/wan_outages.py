@@ -1,7 +1,5 @@
 """Bans and finality when the connections of two of four nodes die silently, again and again."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

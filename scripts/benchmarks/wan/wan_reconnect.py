@@ -1,7 +1,5 @@
 """How long four nodes take to reconnect when a partition into halves ends."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

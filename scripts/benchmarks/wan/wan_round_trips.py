@@ -1,7 +1,5 @@
 """How many round trips a new node waits for when it catches up on transactions of one record each."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.wan.links import Conditions

@@ -1,7 +1,5 @@
 """The traffic that a record causes on each of ten nodes, when each member posts one CDR a second."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.wan.links import Conditions

@@ -1,7 +1,5 @@
 """What a chain holds, read back from a node, and how that differs from what should be there."""
 
-from __future__ import annotations
-
 import urllib.request
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -7,8 +7,6 @@ adapters and the builder that are to be tried, under which key it must be found 
 The same from one seed. Times are UTC milliseconds.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

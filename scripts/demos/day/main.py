@@ -4,8 +4,6 @@ The run passes if every call is on the chain exactly once: the record keys read 
 the CDRs.
 """
 
-from __future__ import annotations
-
 import argparse
 import secrets
 import subprocess

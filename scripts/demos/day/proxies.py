@@ -1,7 +1,5 @@
 """The platforms of a day: each hands in its CDRs in order, and again what was not answered 2xx, as real ones do."""
 
-from __future__ import annotations
-
 import http.client
 import queue
 import threading

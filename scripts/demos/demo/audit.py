@@ -1,7 +1,5 @@
 """The end of the settlement demonstration: an auditor checks alpha's export, and finds a price that was changed."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from typing import Final

@@ -1,7 +1,5 @@
 """A day of made-up calls between two carriers, as each of them recorded it; in some of them they differ."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter

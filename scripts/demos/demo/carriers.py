@@ -1,7 +1,5 @@
 """The carriers of the demonstrations: one that runs ``ledgerd serve``, and one that runs each program separately."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

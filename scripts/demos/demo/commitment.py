@@ -1,7 +1,5 @@
 """A part of the demonstration: the members adopt a service level, one breaches it, and an auditor checks its report."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What a forger with full access to one node would do: change a record on disk, and mend every checksum."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

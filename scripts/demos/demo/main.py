@@ -3,8 +3,6 @@
 Each step prints its result, and the run fails if a check does not pass.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import shutil

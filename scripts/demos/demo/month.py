@@ -1,7 +1,5 @@
 """The rest of alpha's month in the settlement demonstration, and the figures that its start page must show."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import date, timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A part of the demonstration: two members add a trunk each, and compare their records of the calls between them."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

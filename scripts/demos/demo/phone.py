@@ -1,7 +1,5 @@
 """The demonstration of telephones in browsers: two carriers, and a customer of each who calls from a page."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -3,8 +3,6 @@
 Each command is shown as it is typed. The other steps make the requests that the web page would make.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Adds and words the totals of blocks for the demonstration's screen."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.readable_json import to_readable

@@ -3,8 +3,6 @@
 Each carrier has a network of its own with Kamailio, rtpengine, a node and an agent. Every call is made by a phone.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

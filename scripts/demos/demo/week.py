@@ -1,7 +1,5 @@
 """A member's calls for the demonstration: a week of them for the charts by day, with many in the last hour."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import cycle

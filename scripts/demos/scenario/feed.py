@@ -1,7 +1,5 @@
 """What goes on all the time while the scenario plays: records are handed in, finality and offices are watched."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

@@ -6,8 +6,6 @@ that they cast. Each forgery is served both ways: as an export to ``ledger-verif
 client.
 """
 
-from __future__ import annotations
-
 import copy
 import io
 from collections.abc import Callable

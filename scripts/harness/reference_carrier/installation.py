@@ -1,7 +1,5 @@
 """Sets the reference carrier up in a running ``ledgerd serve``, by the requests that its pages make."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What the reference carrier is owed and owes, from the true calls and rates."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from datetime import date

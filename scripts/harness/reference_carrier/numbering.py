@@ -1,7 +1,5 @@
 """The reference carrier's destinations, from the numbering library's example numbers, and how trunks write them."""
 
-from __future__ import annotations
-
 from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple

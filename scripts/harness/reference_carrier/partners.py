@@ -1,7 +1,5 @@
 """The reference carrier's partners, with their terms and trunks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta

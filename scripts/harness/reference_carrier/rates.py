@@ -3,8 +3,6 @@
 A rate is a function of its tariff, prefix and week. The decks are derived from that, so the model applies none of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import date, timedelta

@@ -1,7 +1,5 @@
 """The reference carrier's transit calls, and the CDRs that its Kamailio writes for them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, time, timedelta
 from itertools import accumulate

@@ -4,8 +4,6 @@ It answers each line of JSON on its standard input with one line, and ends when 
 rather than a thread so that the packets do not wait for whatever generates the load.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import sys

@@ -5,8 +5,6 @@ have a bandwidth and a drop-tail queue. Paths have a delay, and lose packets at 
 the last byte of a host's address is its number plus one.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import socket

@@ -1,7 +1,5 @@
 """Hosts in network namespaces, and the control of the links between them. No packet can leave this network."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

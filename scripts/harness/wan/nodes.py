@@ -1,7 +1,5 @@
 """Runs the nodes of a test network on the hosts of an emulated one, with TLS between them."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime as dt
 import subprocess

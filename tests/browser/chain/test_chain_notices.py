@@ -1,7 +1,5 @@
 """The chain's pages name what the node lacks: a producer, earlier blocks, or figures that no call reported."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The Energy page and a member's page show what the submitted records add up to."""
 
-from __future__ import annotations
-
 import csv
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Pages follow the chain without a reload, and say when their data is from."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import Counter

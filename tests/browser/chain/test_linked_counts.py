@@ -1,7 +1,5 @@
 """A count leads to exactly the calls that it counts, also if they are older than the default period."""
 
-from __future__ import annotations
-
 import random
 import re
 import time

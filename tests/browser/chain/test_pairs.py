@@ -1,7 +1,5 @@
 """An analyst follows a count on the Pairs page to a call, and sees both members' records of it."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.async_api import expect
 

@@ -1,7 +1,5 @@
 """The Verify page shows the result of the files that are chosen now, with or without its node."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """baresip as a softphone that a test answers and hangs up."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager

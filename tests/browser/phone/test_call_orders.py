@@ -1,7 +1,5 @@
 """Whatever is reloaded or stalls, both histories list each call once, as it happened. The softphone is baresip."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

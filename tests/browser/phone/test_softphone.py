@@ -1,7 +1,5 @@
 """Calls through two carriers' real proxies to the user of My number, whose softphone is SIPp, and phones that move."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import asynccontextmanager

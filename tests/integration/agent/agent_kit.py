@@ -1,7 +1,5 @@
 """A real agent process, and a stand-in for the node that it delivers to."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

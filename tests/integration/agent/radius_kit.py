@@ -1,7 +1,5 @@
 """Sends RADIUS accounting requests with FreeRADIUS' client."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The agent on real sockets, with failing nodes and forced kills."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """The agent reads CDRs from watched directories, growing logs and ``ledgerctl feed``."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

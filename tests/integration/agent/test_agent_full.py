@@ -1,7 +1,5 @@
 """On a full disk, the agent stores every CDR that gets 202, and none that gets 507."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from pathlib import Path

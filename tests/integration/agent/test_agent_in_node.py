@@ -1,7 +1,5 @@
 """``ledgerd --agent-spool``: the same agent in the node's process, killed and started again."""
 
-from __future__ import annotations
-
 import json
 import signal
 import urllib.request

@@ -1,7 +1,5 @@
 """A real agent accepts each platform's own path, Content-Type and credentials."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

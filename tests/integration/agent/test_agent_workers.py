@@ -1,7 +1,5 @@
 """No call is lost or duplicated if the agent or its workers are killed during a backlog."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``ledgerctl connect`` writes a working configuration for each kind of source."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """The agent follows growing tables on real PostgreSQL and MariaDB servers, despite failures."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """With a real Kafka broker, each call counts once, whichever process is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

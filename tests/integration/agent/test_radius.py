@@ -1,7 +1,5 @@
 """RADIUS accounting from real senders: FreeRADIUS' radclient, and Kamailio with acc_radius."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Streaming sessions from a player and from a delivery server's log: through a real agent to final records, audited."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

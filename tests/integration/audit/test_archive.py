@@ -1,7 +1,5 @@
 """``ledgerctl archive`` writes a running node's blocks, and ``ledger-verify`` accepts the result."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import shutil

@@ -1,7 +1,5 @@
 """Two real nodes that had one history and now have two: found, blamed, and not extended; and their notes."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A real node that was killed shows the cosignatures that it was given, and its directory passes the audit."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A month's shares from only its own blocks: by ``ledger-verify rule --month-only``, and by the node for its page."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """``ledger-verify chain --dask`` with a real scheduler and two workers: the same verdict, also when one is killed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """``ledger-verify chain --jobs`` with real processes: the same verdict, and no orphans when one is killed."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """``ledger-verify`` against a running node's export over HTTP, on a terminal, and interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pty

@@ -1,7 +1,5 @@
 """A web server that publishes STIR certificates."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

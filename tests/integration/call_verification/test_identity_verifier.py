@@ -1,7 +1,5 @@
 """Fetching certificates and revocation lists from untrusted URLs."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Mapping

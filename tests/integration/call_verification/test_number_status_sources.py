@@ -1,7 +1,5 @@
 """Where a carrier keeps the status of its numbers: a file, a database, a service of its own."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import AsyncExitStack, closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A user with a key of its own: the program that people take home, against a real node."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

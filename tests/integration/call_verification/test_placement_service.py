@@ -1,7 +1,5 @@
 """Out-of-band call signatures between two carriers' nodes, and with curl as a third-party client."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

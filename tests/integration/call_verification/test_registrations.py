@@ -1,7 +1,5 @@
 """Three members' nodes over loopback: one serves a number, one asks where its user is, one hears nothing of it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from typing import Any

@@ -1,7 +1,5 @@
 """Real calls through Kamailio that asks a node about them: what the node says counts, and nothing waits for it."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """The client copes with kills, restarts, slow nodes, lost responses and invalid responses."""
 
-from __future__ import annotations
-
 import itertools
 import ssl
 import threading

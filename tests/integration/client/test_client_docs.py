@@ -1,7 +1,5 @@
 """The programs in docs/develop/client.md work unchanged against a real node."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The client and commands work from a wheel or git URL, even beside modules with clashing names."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The programs in examples/ work, in order, with one development node."""
 
-from __future__ import annotations
-
 import csv
 import json
 import os

@@ -1,7 +1,5 @@
 """Real nodes of a chain that is old enough for archives and backfills."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 
 import msgspec

@@ -1,7 +1,5 @@
 """Real nodes get the history of an old chain by a backfill, also together with release 1.6."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from itertools import islice

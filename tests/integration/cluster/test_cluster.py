@@ -1,7 +1,5 @@
 """Four real nodes keep every acknowledged record, whichever of them is killed."""
 
-from __future__ import annotations
-
 import random
 import time
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """A real node reports corruption on its disk, and does not spread it to peers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.local_processes import LocalNode, stop_all

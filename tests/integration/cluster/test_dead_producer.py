@@ -1,7 +1,5 @@
 """The commands with which the doctor and the manual replace a dead producer give its vote to a reserve."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

@@ -1,7 +1,5 @@
 """The README's cluster finalises records, also without one of its nodes, and passes an audit."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

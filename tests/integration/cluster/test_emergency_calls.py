@@ -1,7 +1,5 @@
 """A real node with more records than fit into its blocks: a call for help does not wait behind them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

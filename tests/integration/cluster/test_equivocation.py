@@ -1,7 +1,5 @@
 """A producer in a running cluster signs conflicting messages, and is ejected."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from pathlib import Path

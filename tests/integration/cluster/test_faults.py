@@ -1,7 +1,5 @@
 """Four real nodes report each injected fault, and lose no valid data."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import itertools

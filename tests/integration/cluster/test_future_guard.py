@@ -1,7 +1,5 @@
 """Producers whose guards lie in the future say so, and the runbook's steps revive their chain."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import msgspec

@@ -1,7 +1,5 @@
 """Governing a chain of one node with ``ledgerctl``: what the guide says to try, and what is said of mistakes."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Real nodes, governed with ``ledgerctl`` alone: a member is admitted, joins, produces and votes; a key rotates."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

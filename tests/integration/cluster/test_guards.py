@@ -1,7 +1,5 @@
 """Real nodes with a lost or outdated vote history, or a wrong clock, report it and wait."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

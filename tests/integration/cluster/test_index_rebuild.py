@@ -1,7 +1,5 @@
 """A real node rebuilds its damaged LevelDB automatically, while the other nodes continue."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.local_processes import LocalNode

@@ -1,7 +1,5 @@
 """Nodes that cannot dial each other are connected through a common peer, which cannot read or forge their messages."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

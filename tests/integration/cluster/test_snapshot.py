@@ -1,7 +1,5 @@
 """A real node joins a running chain by a snapshot, and is killed and started again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster

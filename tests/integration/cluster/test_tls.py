@@ -1,7 +1,5 @@
 """Nodes peer over TLS with self-signed certificates that are bound to their node keys."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Peers over real sockets on loopback: who is let in, what ends a connection, and how it comes back."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """A chain of the first release is upgraded, then switched to the newest protocol version under load."""
 
-from __future__ import annotations
-
 import io
 import threading
 import time

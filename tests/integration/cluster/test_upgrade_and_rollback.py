@@ -1,7 +1,5 @@
 """A network is upgraded as the manual describes: from the latest release in turn and back, from others at once."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

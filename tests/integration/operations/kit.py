@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import Path

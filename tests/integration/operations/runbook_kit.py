@@ -1,7 +1,5 @@
 """An operator who types the commands of the runbook on a machine."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The questions of docs/settle/analysis.md, asked of an export, beside the same answers reckoned from the records."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """``ledgerctl backup`` takes a consistent copy without stopping the services."""
 
-from __future__ import annotations
-
 import io
 import random
 import threading

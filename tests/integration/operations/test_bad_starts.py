@@ -1,7 +1,5 @@
 """A misconfigured ``ledgerd`` process exits with status 1, and states the problem and its fix."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """What a running development node logs at the level ``debug``, and that it logs nothing private."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.error

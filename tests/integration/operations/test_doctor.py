@@ -1,7 +1,5 @@
 """``ledgerctl doctor`` with real nodes and agents, and with unrelated servers at their addresses."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

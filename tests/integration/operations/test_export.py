@@ -1,7 +1,5 @@
 """``ledgerctl export`` writes complete files, even if the transfer is interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

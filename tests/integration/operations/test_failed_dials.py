@@ -3,8 +3,6 @@
 After the first close, the descriptor's number belongs to the next file that is opened, such as a spool or block file.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

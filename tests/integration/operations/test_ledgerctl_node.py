@@ -1,7 +1,5 @@
 """``ledgerctl`` against a running node, from the first record to its receipt."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

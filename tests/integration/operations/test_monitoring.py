@@ -1,7 +1,5 @@
 """The metrics in docs/monitoring exist, and each alert has a remedy and tests for firing and not firing."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A running node reloads tokens automatically, and its certificate and log level on SIGHUP."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -3,8 +3,6 @@
 Each section's commands run unchanged on a network with that fault. systemctl, journalctl and chronyc are simulated.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import os

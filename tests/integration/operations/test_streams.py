@@ -1,7 +1,5 @@
 """Streaming sessions on a real node: handed in, found, taken out as files, proved, and audited by both verifiers."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

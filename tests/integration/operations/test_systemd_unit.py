@@ -1,7 +1,5 @@
 """The unit files that ship: systemd takes them without a word, and they set options that there are."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

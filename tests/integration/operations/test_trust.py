@@ -1,7 +1,5 @@
 """Commands report an untrusted TLS server with its certificate, the reason and the fix."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.server

@@ -1,7 +1,5 @@
 """After an erasure, no file of a node, an agent or a later backup has the number, however its calls came in."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

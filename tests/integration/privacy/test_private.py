@@ -4,8 +4,6 @@ Four nodes and an agent process valid and invalid documents with unique values. 
 written, sent, logged or returned.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

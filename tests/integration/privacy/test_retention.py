@@ -1,7 +1,5 @@
 """Running agents and nodes apply their retention policy, and a single wrong clock deletes nothing."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

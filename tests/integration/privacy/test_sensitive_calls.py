@@ -1,7 +1,5 @@
 """No file of a node or agent contains the numbers of a sensitive call, or hashes of them."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -1,7 +1,5 @@
 """Interrupts the scripts, and finds the processes that they leave running."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

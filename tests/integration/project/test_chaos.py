@@ -1,7 +1,5 @@
 """``./scripts/chaos``: its plan, and a short run of it."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

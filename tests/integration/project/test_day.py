@@ -1,7 +1,5 @@
 """A day of calls through a real agent and four real nodes, killed at random: every call on the chain exactly once."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The demo succeeds, and cleans up both at its end and when interrupted."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """What ``./scripts/package`` puts beside the programs. The package itself is tried by ``./scripts/package --try``."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The scenario succeeds, and cleans up both at its end and when interrupted."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Every benchmark and script runs at a tiny size. Their measurements are not checked."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

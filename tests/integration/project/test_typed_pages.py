@@ -3,8 +3,6 @@
 New commands are included automatically. Those that cannot run here must be listed with a reason.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The emulated wide-area network with the kernel's TCP, and ``./scripts/chaos wan``."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

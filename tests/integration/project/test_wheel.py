@@ -1,7 +1,5 @@
 """The files, imports and programs of a wheel that is installed outside the source tree."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

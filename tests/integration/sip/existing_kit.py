@@ -1,7 +1,5 @@
 """Helpers for the tests that connect an existing proxy."""
 
-from __future__ import annotations
-
 import difflib
 
 from siplab.sip import Callee, Dialog, Message, new_branch

@@ -1,7 +1,5 @@
 """Generates calls of known quality, and judges their records."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

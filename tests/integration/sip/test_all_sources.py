@@ -1,7 +1,5 @@
 """The same calls through a real Kamailio give the same records as posted CDRs, database rows, HEP and a capture."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

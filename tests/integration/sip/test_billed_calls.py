@@ -1,7 +1,5 @@
 """The CDR has who pays for a call, whom it reached and how long it lasted, even if From, To and BYE do not say so."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """One table of calls gets the same, correct records from Kamailio and from OpenSIPS, with a real rtpengine."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -3,8 +3,6 @@
 OPENSIPS_STOCK names the configuration that comes with OpenSIPS, if it is not in /etc/opensips.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Real calls through proxies that were connected with the lines in docs/connect/kamailio.md."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

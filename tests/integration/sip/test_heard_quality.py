@@ -3,8 +3,6 @@
 Correct means the codec of the answer, a MOS of at least 3.6 with up to 1 % loss, and a lower one from 12 % on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

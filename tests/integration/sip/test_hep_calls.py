@@ -1,7 +1,5 @@
 """SIPp calls through a Kamailio that only mirrors its traffic produce the correct final records."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

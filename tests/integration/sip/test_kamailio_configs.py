@@ -1,7 +1,5 @@
 """Kamailio's configurations in docs/ as Kamailio itself reads them, and a phone's report on its way through one."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """Whose calls they are: a proxy that knows other carriers' addresses says in each CDR which side it had."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

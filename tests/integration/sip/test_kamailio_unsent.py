@@ -1,7 +1,5 @@
 """While nobody takes its CDRs, Kamailio writes them to a file that the agent follows: none is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Real calls through Kamailio and rtpengine lose audio on one path each. Traffic blames the partner of that path."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Kamailio and a media relay that hangs or is gone: nobody waits for it, and whoever calls for help gets through."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

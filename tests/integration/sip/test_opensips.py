@@ -1,7 +1,5 @@
 """Real calls through a real OpenSIPS: its CDRs are in the file that the agent follows, whatever happens meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Signatures of calls (STIR) as OpenSIPS's module ``stir_shaken`` makes and verifies them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

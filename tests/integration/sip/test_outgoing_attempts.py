@@ -1,7 +1,5 @@
 """Each supplied proxy configuration reports every outgoing attempt, whatever its routing does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Who can do what at a proxy for telephones in browsers, with passwords as the node makes them."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

@@ -3,8 +3,6 @@
 Each call has a CDR with its real duration, or a report that stops the closing. ``test_waiting_cdrs`` follows those.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

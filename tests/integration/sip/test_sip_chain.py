@@ -1,7 +1,5 @@
 """A SIP call through Kamailio and rtpengine becomes final on four nodes, is audited and gets a receipt."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from pathlib import Path

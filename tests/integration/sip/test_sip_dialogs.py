@@ -1,7 +1,5 @@
 """Unusual SIP dialogs each produce one correct CDR."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

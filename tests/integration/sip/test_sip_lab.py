@@ -1,7 +1,5 @@
 """CDRs of real calls through Kamailio and rtpengine have the correct outcome and measurements."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """What the lab says of its calls: a fault in one of them is a sentence and a status."""
 
-from __future__ import annotations
-
 import io
 import json
 import sys

@@ -1,7 +1,5 @@
 """Under call load, every call is recorded exactly once, although the agent and the ledger are killed."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable

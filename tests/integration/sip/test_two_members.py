@@ -1,7 +1,5 @@
 """Real calls pass two members' Kamailio and rtpengine, and lose packets in one place each."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Nothing that a customer or a stranger writes into a request changes who pays, where a call goes, or its record."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """Real wholesale calls through Kamailio into ``ledgerd serve``: with an export that overlaps them, up to statements."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import io

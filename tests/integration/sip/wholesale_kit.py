@@ -1,7 +1,5 @@
 """Places the calls of ``wholesale_model`` with SIPp, through Kamailio with the guide's dispatcher set-up."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A wholesale carrier's partners and calls, and the accounts that they must give. Uses nothing of ledgerd."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What the tests of compiled modules share."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.compiled import why_uncompiled

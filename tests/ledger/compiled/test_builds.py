@@ -1,7 +1,5 @@
 """Only a complete build of exactly the installed source is used."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

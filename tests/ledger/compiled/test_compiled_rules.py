@@ -1,7 +1,5 @@
 """The compiled rules agree with their source on every record, because a difference would fork the chain."""
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Iterator

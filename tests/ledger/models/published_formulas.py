@@ -1,7 +1,5 @@
 """The MOS formulas of other programs, for comparison."""
 
-from __future__ import annotations
-
 from math import floor, log
 
 from ledger.models import emodel, rtpengine10_mos, rtpengine13_mos

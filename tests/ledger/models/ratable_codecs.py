@@ -1,7 +1,5 @@
 """Selects the codecs that the E-model can rate."""
 
-from __future__ import annotations
-
 from ledger.models.tables import Codec
 
 

@@ -1,7 +1,5 @@
 """The model and the reference implementation compute the same MOS for any session that can be encoded."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 

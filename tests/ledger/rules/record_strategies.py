@@ -1,7 +1,5 @@
 """Hypothesis strategies for records that the rules accept."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from hypothesis import assume

@@ -1,7 +1,5 @@
 """The documented maximum of each field is the largest value that the rules accept in an otherwise valid record."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from enum import IntEnum

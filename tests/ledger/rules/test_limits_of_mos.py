@@ -1,7 +1,5 @@
 """The MOS limits accept what platforms report for plausible calls."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Suspicious but possible values are flagged instead of rejected, and ordinary calls have no flags."""
 
-from __future__ import annotations
-
 import json
 from itertools import islice
 from pathlib import Path

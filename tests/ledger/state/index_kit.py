@@ -1,7 +1,5 @@
 """Limits of the record index that a handful of keys exceed."""
 
-from __future__ import annotations
-
 from ledger.state import final_keys, record_pages
 
 

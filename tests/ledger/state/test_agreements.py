@@ -1,7 +1,5 @@
 """Blocks limit the number, size and senders of encrypted messages and agreements."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

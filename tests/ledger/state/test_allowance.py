@@ -1,7 +1,5 @@
 """Members' daily allowances, and blocks that exceed them."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The daily digests in the state commit to the rows of the record index, so that a wrong row is detected."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from random import Random
 

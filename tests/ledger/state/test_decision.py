@@ -1,7 +1,5 @@
 """A decision to change the rules takes effect only if it is well-formed and applicable to the state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

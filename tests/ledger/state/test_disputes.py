@@ -1,7 +1,5 @@
 """Disputes and statements enforce each party's permitted steps and deadlines, and their state is bounded."""
 
-from __future__ import annotations
-
 from calendar import monthrange
 from contextlib import nullcontext
 from datetime import date

@@ -1,7 +1,5 @@
 """A member's erasure reports make it accountable, but reveal nothing that identifies a person."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import msgspec

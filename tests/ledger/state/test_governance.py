@@ -1,7 +1,5 @@
 """Each governance operation changes the state as specified, and is rejected if it is not applicable."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

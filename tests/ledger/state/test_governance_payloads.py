@@ -1,7 +1,5 @@
 """Governance payloads are parsed if well-formed and rejected otherwise, independently of the state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

@@ -1,7 +1,5 @@
 """Number ranges are assigned by a vote or granted by their holder, and their state is bounded."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """A node does not rely on rules that only a later release knows, or on an index that an earlier one has neglected."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import ConfigError, ProgramTooOld

@@ -1,7 +1,5 @@
 """Additions to the protocol are accepted from their version on, and never by a chain of version 1."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any

@@ -1,7 +1,5 @@
 """The record index is exact, uses bounded memory and survives a restart."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

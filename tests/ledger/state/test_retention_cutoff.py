@@ -1,7 +1,5 @@
 """The state tracks counted records back to the retention cutoff, and validation needs nothing older."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given

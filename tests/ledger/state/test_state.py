@@ -1,7 +1,5 @@
 """The state of a chain and its root."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given

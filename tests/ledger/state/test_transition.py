@@ -1,7 +1,5 @@
 """Building and applying blocks gives the same duplicates and totals as a simple reference model."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Both stages of transaction validation, and the summary that the first passes to the second."""
 
-from __future__ import annotations
-
 import contextlib
 from functools import partial
 from typing import Any

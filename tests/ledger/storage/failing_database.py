@@ -1,7 +1,5 @@
 """A LevelDB handle that fails on demand."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.storage.leveldb_handle import plyvel

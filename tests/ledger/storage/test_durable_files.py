@@ -1,7 +1,5 @@
 """A file that is replaced has either the old contents or the new."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

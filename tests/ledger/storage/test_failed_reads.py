@@ -1,7 +1,5 @@
 """A read or copy that cannot succeed raises an error of the store, and leaves the rest readable."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import closing

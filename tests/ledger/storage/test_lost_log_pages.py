@@ -1,7 +1,5 @@
 """A page of zeros in LevelDB's log is repaired in the last write, and reported if a later write follows it."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

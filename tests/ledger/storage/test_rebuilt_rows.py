@@ -1,7 +1,5 @@
 """Rebuilt rows replace damaged ones atomically, even if a crash interrupts the exchange."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from contextlib import closing

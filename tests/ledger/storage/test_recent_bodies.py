@@ -1,7 +1,5 @@
 """Recently written small bodies are cached for a while, but never after the store has dropped them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Unneeded segment files are deleted, and the store opens after a crash at any point."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

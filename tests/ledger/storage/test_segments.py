@@ -1,7 +1,5 @@
 """Segment files return the bodies that were written, and never a damaged one."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 from compression import zstd

@@ -1,7 +1,5 @@
 """A checksum scan of an open store finds damage before any read does, and the store remembers it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

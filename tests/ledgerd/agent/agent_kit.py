@@ -1,7 +1,5 @@
 """An in-memory ledger and an agent's components on a real disk, for tests from the spool to finality."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence

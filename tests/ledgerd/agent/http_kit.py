@@ -1,7 +1,5 @@
 """The agent's HTTP API without a socket."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The steps are SQLite's commits, the syncs of spool, cursor, keys and dead letter
 asked of a node: the opening of an empty directory and the taking in among them.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

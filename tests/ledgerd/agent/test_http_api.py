@@ -1,7 +1,5 @@
 """The agent's HTTP API: paths, tokens, content types and per-record results."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import gzip

@@ -3,8 +3,6 @@
 The fixture has what that release built from each CDR, with the region GB and the secret of ``agent_kit``.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

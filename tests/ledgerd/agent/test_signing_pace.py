@@ -1,7 +1,5 @@
 """When the agent signs partly filled transactions."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate, pairwise
 

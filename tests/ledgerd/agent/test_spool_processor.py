@@ -1,7 +1,5 @@
 """Whose turn it is, where intake and building share a core."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Real chains for the audit's tests: engines of four producers in one thread, on a clock that is a number."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

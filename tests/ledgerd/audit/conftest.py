@@ -1,7 +1,5 @@
 """One real chain for all tests of the audit, as parts and as a data directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

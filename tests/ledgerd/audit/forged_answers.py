@@ -1,7 +1,5 @@
 """Forged answers: what is told to a light client of a good chain, and what it must refuse."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace as with_fields
 
 from consensus.voting_set_proof import VotingProof

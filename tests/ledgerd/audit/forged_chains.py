@@ -1,7 +1,5 @@
 """Forged chains: variants that an audit must refuse, and a light client as far as it sees them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace as with_fields

@@ -6,8 +6,6 @@ where it is something that a light client sees, where that must. A variant raise
 what it changes: nothing else is assumed of a chain but one change of the voting set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """A source for light clients that asks an engine directly, and forged answers in its place."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

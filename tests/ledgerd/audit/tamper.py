@@ -1,7 +1,5 @@
 """A chain taken apart, to be changed and put together again, as an export or as a data directory."""
 
-from __future__ import annotations
-
 import io
 import shutil
 from dataclasses import dataclass, replace

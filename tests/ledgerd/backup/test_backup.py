@@ -1,7 +1,5 @@
 """A restore is atomic, and a restored node signs nothing for an epoch."""
 
-from __future__ import annotations
-
 import io
 import shutil
 import tarfile

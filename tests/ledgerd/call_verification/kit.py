@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 import json
 from base64 import urlsafe_b64encode
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which announcement a call is known by, on every way that it may take."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

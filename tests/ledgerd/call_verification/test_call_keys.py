@@ -1,7 +1,5 @@
 """Keys for calls: one exchange for each pair, replaced every day, gone with the process."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import count
 

@@ -1,7 +1,5 @@
 """The published vectors of calls, read as another implementation would: by protocol.md, with nothing of ours."""
 
-from __future__ import annotations
-
 import json
 from hashlib import sha256
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Stored calls add no work for Python's garbage collector, which pauses all threads."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Which point of interconnection comes first."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.number_entries import CallCapacity, InterconnectionPoint

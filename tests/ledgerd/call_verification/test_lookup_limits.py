@@ -1,7 +1,5 @@
 """Who asks about one number after the other is stopped; who calls these numbers is not."""
 
-from __future__ import annotations
-
 from ledgerd.call_verification.lookup_limits import BURST_MAX, LOOKUPS_PER_S, LookupLimits
 
 

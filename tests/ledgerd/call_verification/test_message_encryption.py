@@ -1,7 +1,5 @@
 """Sealed messages: each opens once, for whom it is for, and no nonce comes twice."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """When the silence of a member means that it did not announce a call."""
 
-from __future__ import annotations
-
 from ledgerd.call_verification.node_liveness import ALIVE_MS, LOSS_MS, SETTLED_MS, NodeLiveness
 
 ONE, TWO = b"1", b"2"

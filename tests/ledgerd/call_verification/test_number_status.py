@@ -1,7 +1,5 @@
 """The list of a carrier's numbers, as people write and export it."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import ConfigError

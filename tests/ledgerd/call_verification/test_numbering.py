@@ -1,7 +1,5 @@
 """Looking up who serves a number, where calls go, and what members warn of."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

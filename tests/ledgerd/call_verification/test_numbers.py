@@ -1,7 +1,5 @@
 """Numbers as proxies write them."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.call_verification.numbers import NO_CALL_ID, call_id_hash_of, digits_of, is_emergency, restore_plus

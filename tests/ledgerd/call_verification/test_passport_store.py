@@ -1,7 +1,5 @@
 """Signatures that wait for their calls."""
 
-from __future__ import annotations
-
 from ledgerd.call_verification import passport_store
 from ledgerd.call_verification.passport_store import PassportStore
 from ledgerd.call_verification.passports import FRESH_S, Passport

@@ -1,7 +1,5 @@
 """PASSporTs interoperate with other programs and match the standards' examples."""
 
-from __future__ import annotations
-
 import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 

@@ -1,7 +1,5 @@
 """Which service keeps the signatures of calls to which numbers: the format of RFC 9888, 4."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The beginning of telephone numbers in every spelling, and what may not be on the chain."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

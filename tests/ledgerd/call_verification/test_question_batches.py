@@ -1,7 +1,5 @@
 """Asking all nodes of a member about numbers."""
 
-from __future__ import annotations
-
 from ledgerd.call_verification.messages import (
     QUESTIONS_MAX,
     ConfirmationStatus,

@@ -1,7 +1,5 @@
 """Registrations signed by the carrier, or by the user with a number certificate."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

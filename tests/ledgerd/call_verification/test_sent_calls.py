@@ -1,7 +1,5 @@
 """Whether this carrier's own calls arrived, by both carriers' words."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.call_verification.alarms import ALTERED, LONGER, NOT_ANSWERED, NOT_ARRIVED

@@ -1,7 +1,5 @@
 """STIR certificates and revocation lists, cross-checked with OpenSSL."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

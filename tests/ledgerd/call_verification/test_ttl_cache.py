@@ -1,7 +1,5 @@
 """A table that forgets by itself, whatever is done to its entries meanwhile."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

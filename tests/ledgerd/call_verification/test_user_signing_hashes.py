@@ -1,7 +1,5 @@
 """Challenges that users sign: good once, for a moment, where they were made."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import FieldError

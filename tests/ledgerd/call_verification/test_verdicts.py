@@ -1,7 +1,5 @@
 """What speaks for a call that arrives, whatever others say of it."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.number_entries import NumberRangeEntry

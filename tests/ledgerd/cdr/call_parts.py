@@ -1,7 +1,5 @@
 """The parts of one call, as different sources report them."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from ledger.cdr import Observer, ReleasedBy

@@ -1,7 +1,5 @@
 """Files and posts, split into documents as the agent splits them."""
 
-from __future__ import annotations
-
 import io
 
 from ledgerd.base.tables.encodings import decode_file

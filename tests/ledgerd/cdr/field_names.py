@@ -1,7 +1,5 @@
 """Which fields of a document an adapter looks for: each has to be in the platform's page."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Calls for help, by name and by number, and how their documents are recognised."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.cdr.emergency import (

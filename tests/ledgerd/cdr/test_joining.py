@@ -1,7 +1,5 @@
 """Joining calls from parts that are reordered, late, repeated or unrelated."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

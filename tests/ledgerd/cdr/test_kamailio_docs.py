@@ -1,7 +1,5 @@
 """The configurations, their document and the adapters name the same fields."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The documents of mapping files and of CUCM name what the code has, and their examples work."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Each party is normalised to one form, and no input makes normalisation fail."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """docs/opensips: the configuration is one that OpenSIPS 3.2 to 3.6 all know, and makes what the adapter reads."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

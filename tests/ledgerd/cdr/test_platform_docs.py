@@ -1,7 +1,5 @@
 """The configurations in the documents of FreeSWITCH, Asterisk and OpenSIPS make what their adapters read."""
 
-from __future__ import annotations
-
 import base64
 import configparser
 import json

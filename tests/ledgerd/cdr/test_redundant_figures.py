@@ -1,7 +1,5 @@
 """A column that is misread shows as a disagreement between times and durations, wherever an operator looks."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Runs of ``scripts/sip-lab`` with programs newer than Debian 12's, recorded: the CDRs have what rtpengine measured."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

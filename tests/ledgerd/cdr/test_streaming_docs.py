@@ -1,7 +1,5 @@
 """The page on streaming: its documents and configurations are read as it says, and it names what the code reads."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """The document of voice metrics names what the code reads, and its examples are read as it says."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """``ledgerctl`` in this process."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """No command leaves out in silence what an option asks for: it does that, or says that it does not."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

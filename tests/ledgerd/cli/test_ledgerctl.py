@@ -1,7 +1,5 @@
 """``ledgerctl`` commands that need no node: keys, tokens, genesis files, networks and error messages."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Commands do not import modules that they do not need, because that slows every start."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``--version`` works for every command, without its otherwise required arguments."""
 
-from __future__ import annotations
-
 import subprocess
 from importlib.metadata import version
 from pathlib import Path

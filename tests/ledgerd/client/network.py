@@ -1,7 +1,5 @@
 """Nodes without sockets and a clock without waiting, for tests of what the client does with their answers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from typing import Any

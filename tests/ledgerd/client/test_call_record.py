@@ -1,7 +1,5 @@
 """The typed record is the ledger's, by the names of the API."""
 
-from __future__ import annotations
-
 import json
 from enum import IntEnum
 from typing import Literal, get_args, get_origin, get_type_hints

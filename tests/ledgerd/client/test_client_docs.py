@@ -1,7 +1,5 @@
 """docs/develop/client.md names every option, method and error."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

@@ -1,7 +1,5 @@
 """The two clients carry the same steps; what is their own is held here, without sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -1,7 +1,5 @@
 """Commands import the project's modules, even if others on Python's path have the same names."""
 
-from __future__ import annotations
-
 import sys
 import tomllib
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """Errors say what to do, on one line, and come through to other processes."""
 
-from __future__ import annotations
-
 import http.client
 import pickle
 import ssl

@@ -1,7 +1,5 @@
 """Filters as a program gives them, pages, and rows."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, date, datetime, timedelta, timezone
 from typing import Any, get_args, get_type_hints

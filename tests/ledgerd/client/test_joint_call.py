@@ -1,7 +1,5 @@
 """Calls that both ends sign, by the published vectors; their bytes are read with other libraries than the client's."""
 
-from __future__ import annotations
-
 import json
 from hashlib import sha256
 from pathlib import Path

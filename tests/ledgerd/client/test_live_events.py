@@ -1,7 +1,5 @@
 """Each final block once, in order, whatever becomes of the connection."""
 
-from __future__ import annotations
-
 import json
 import logging
 from typing import Any

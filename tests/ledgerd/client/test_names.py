@@ -1,7 +1,5 @@
 """What a program imports from ``ledgerd`` is there, and only when it is asked for."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from importlib.metadata import version

@@ -1,7 +1,5 @@
 """Which node is asked, and for how long."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.client.errors import Busy, NoAnswer, WrongArgument

@@ -1,7 +1,5 @@
 """The program that screens calls: its rule, and what it says of each call."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

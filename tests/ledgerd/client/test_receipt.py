@@ -1,7 +1,5 @@
 """Receipts that hold, and forged ones that do not: the tables that every verifier of the project is tested with."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Records on their way to a node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from datetime import UTC, datetime

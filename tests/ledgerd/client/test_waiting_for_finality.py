@@ -1,7 +1,5 @@
 """Waiting until records are final."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Each doctor finding, both present and absent, from constructed responses."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

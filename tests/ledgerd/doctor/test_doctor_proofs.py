@@ -1,7 +1,5 @@
 """What the doctor makes of final blocks: proven from genesis, a lie, silence, two histories; over sources in memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

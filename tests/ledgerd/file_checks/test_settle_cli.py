@@ -1,7 +1,5 @@
 """``ledgerctl compare`` as an analyst runs it."""
 
-from __future__ import annotations
-
 import csv
 import json
 import subprocess

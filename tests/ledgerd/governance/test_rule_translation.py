@@ -1,7 +1,5 @@
 """A rule in ordinary names and units means the same to its author, the ledger and the reference verifier."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from fractions import Fraction

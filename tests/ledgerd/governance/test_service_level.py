@@ -1,7 +1,5 @@
 """The form in which the chain stores a level, and its words."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

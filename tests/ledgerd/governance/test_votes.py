@@ -1,7 +1,5 @@
 """Proposals and decisions as one list of votes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.readable_json import to_readable

@@ -1,7 +1,5 @@
 """Estimating a clock offset from candidate pairs, many of which are wrong."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Generates days of calls between two carriers, with each side's records and the expected differences."""
 
-from __future__ import annotations
-
 import csv
 import random
 from collections.abc import Callable

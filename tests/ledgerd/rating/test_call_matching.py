@@ -1,7 +1,5 @@
 """Matching two carriers' records of the same call."""
 
-from __future__ import annotations
-
 import duckdb
 import pytest
 

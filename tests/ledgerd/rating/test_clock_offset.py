@@ -1,7 +1,5 @@
 """Estimating the clock offset between large files, from a sample where that is enough."""
 
-from __future__ import annotations
-
 import duckdb
 import pytest
 

@@ -1,7 +1,5 @@
 """Rounded amounts add up to their total, in worked examples."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.rating.money import round_to_total

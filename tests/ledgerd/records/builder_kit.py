@@ -1,7 +1,5 @@
 """Keys, profiles and recorded calls from which tests build records."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Building a record from a parsed call: which values are kept, and which are omitted with a warning."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

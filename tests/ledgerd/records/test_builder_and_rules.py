@@ -1,7 +1,5 @@
 """The rules accept whatever the builder builds from a call whose times are in order."""
 
-from __future__ import annotations
-
 from hypothesis import example, given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """What is refused before it is signed, since no block would take it."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.codec import encode

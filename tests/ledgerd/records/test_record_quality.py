@@ -1,7 +1,5 @@
 """Reported quality and levels are kept if the chain's rules accept them, and are computed where possible."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

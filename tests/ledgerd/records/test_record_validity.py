@@ -1,7 +1,5 @@
 """Every fixture and generated call becomes a record that all nodes accept."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A record has the worse of two phones' reports, and the figures of a CDR as they were written."""
 
-from __future__ import annotations
-
 import json
 import struct
 from itertools import permutations

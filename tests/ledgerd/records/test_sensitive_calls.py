@@ -1,7 +1,5 @@
 """Sensitive calls, whose caller and callee are never stored."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Streaming records omit contradictory values, and use the energy of the playback device."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

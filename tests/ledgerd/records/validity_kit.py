@@ -1,7 +1,5 @@
 """Documents of each platform, and the check that their records are valid."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``ledgerd.remote.Client``: the older interface of the client, with the ledger's errors, for a single node."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Entries of the final state, proved to whoever has the genesis file; and every lie about them refused."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 from typing import Any

@@ -1,7 +1,5 @@
 """The node configurations of a local test network."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

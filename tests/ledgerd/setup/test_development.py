@@ -1,7 +1,5 @@
 """Which chains ``ledgerd --dev`` puts on the newest version of the protocol."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec.structs import replace

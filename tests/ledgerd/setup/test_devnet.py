@@ -1,7 +1,5 @@
 """The development network: the same everywhere, and of no use for a real one."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

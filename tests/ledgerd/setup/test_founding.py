@@ -1,7 +1,5 @@
 """The genesis of a new chain."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.crypto import PrivateKey

@@ -3,8 +3,6 @@
 Source: docs/connect/kamailio.md, "Store dialogs".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

@@ -6,8 +6,6 @@ therefore lose a CDR. Overwriting cannot, and leaves every offset valid.
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

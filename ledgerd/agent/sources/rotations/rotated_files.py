@@ -3,8 +3,6 @@
 Source: docs/operate/sources.md, "Rotation".
 """
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

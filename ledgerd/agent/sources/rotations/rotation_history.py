@@ -6,8 +6,6 @@ The history has its own file, beside the position.
 Source: docs/operate/sources.md, "Rotation".
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 from contextlib import closing, suppress

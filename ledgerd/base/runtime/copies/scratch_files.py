@@ -7,8 +7,6 @@ a large backup takes days. The lock file may list other directories in which the
 Source: docs/operate/backup.md, "Back up and restore".
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -1,7 +1,5 @@
 """Reads an SQLite database of a backup or snapshot without changing any file."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import tempfile

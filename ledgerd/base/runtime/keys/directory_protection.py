@@ -7,8 +7,6 @@ every file, and after it, the new one does. A removal deletes the marker last.
 Source: docs/operate/keys.md, "A passphrase".
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import tomllib

@@ -11,8 +11,6 @@ follows it inside the envelope.
 Source: docs/spec/file-formats.md, "Encrypted keys".
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -3,8 +3,6 @@
 Source: docs/operate/keys.md, "Give programs the passphrase".
 """
 
-from __future__ import annotations
-
 import codecs
 import getpass
 import os

@@ -7,8 +7,6 @@ also opens the files that have not been rewritten yet.
 Source: docs/operate/keys.md, "A passphrase".
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterable, Iterator, Sequence

@@ -10,8 +10,6 @@ first wait as long again for its turn.
 Source: docs/operate/keys.md, "A hardware token".
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 import secrets

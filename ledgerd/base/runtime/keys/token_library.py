@@ -4,8 +4,6 @@ python-pkcs11 keeps the interpreter's lock during ``C_Finalize``, in which a mod
 releases the lock, so that call and the following ``C_Initialize`` bypass python-pkcs11, which never notices them.
 """
 
-from __future__ import annotations
-
 import ctypes
 from typing import Any, Final
 

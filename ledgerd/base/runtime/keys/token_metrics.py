@@ -1,7 +1,5 @@
 """Metrics of the hardware tokens that a node or an agent signs with."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

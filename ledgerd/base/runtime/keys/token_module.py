@@ -7,8 +7,6 @@ therefore resets the module at once only if no other key works, and otherwise ev
 Source: docs/operate/keys.md, "A hardware token".
 """
 
-from __future__ import annotations
-
 import itertools
 import queue
 import secrets

@@ -3,8 +3,6 @@
 Source: docs/operate/keys.md, "A hardware token".
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

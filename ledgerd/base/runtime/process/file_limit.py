@@ -1,7 +1,5 @@
 """Raises the limit of open files, and limits connections, so that a process can always open the files it needs."""
 
-from __future__ import annotations
-
 import resource
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Limits the memory of this process while it runs a parser that has no limit of its own."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 from contextlib import contextmanager

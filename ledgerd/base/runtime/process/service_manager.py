@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Start it"; systemd's sd_notify(3) and systemd.exec(5).
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -3,8 +3,6 @@
 Source: docs/operate/access.md, "Single sign-on".
 """
 
-from __future__ import annotations
-
 from ipaddress import ip_address, ip_network
 from typing import Annotated, Final, Literal
 

@@ -3,8 +3,6 @@
 Source: docs/operate/security.md, "Token roles".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ledgerd.base.http.access import Bearer

@@ -1,7 +1,5 @@
 """Makes each request see the trunks as the command before it left them. Commands only write their file."""
 
-from __future__ import annotations
-
 from aiohttp import web
 from aiohttp.typedefs import Handler
 

@@ -3,8 +3,6 @@
 Source: docs/operate/access.md, "Activity".
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 from itertools import chain

@@ -3,8 +3,6 @@
 Source: docs/operate/access.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated, Final
 

@@ -3,8 +3,6 @@
 Source: docs/operate/access.md, "Sign in".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Final

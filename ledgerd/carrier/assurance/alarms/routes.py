@@ -3,8 +3,6 @@
 Source: docs/operate/alarms.md.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

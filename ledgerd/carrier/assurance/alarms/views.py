@@ -1,7 +1,5 @@
 """Alarms as the API, the webhook and the metrics show them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final

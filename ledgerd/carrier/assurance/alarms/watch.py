@@ -3,8 +3,6 @@
 Source: docs/operate/alarms.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from functools import cache

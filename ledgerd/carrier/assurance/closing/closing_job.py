@@ -6,8 +6,6 @@ durable step, so a service that is killed leaves it either closed or open, and t
 Source: docs/settle/closing.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from contextlib import suppress

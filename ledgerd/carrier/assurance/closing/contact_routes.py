@@ -3,8 +3,6 @@
 Source: docs/settle/closing.md, "4. Send the statements".
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -6,8 +6,6 @@ A statement is first put into the outbox, which ignores a second one with its di
 Source: docs/settle/closing.md, "4. Send the statements".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

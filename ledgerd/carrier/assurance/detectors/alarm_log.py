@@ -1,7 +1,5 @@
 """Turns the findings of each check into alarms: one for each kind and partner, for as long as the cause lasts."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from hashlib import sha256

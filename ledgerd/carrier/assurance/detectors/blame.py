@@ -17,8 +17,6 @@ that falls to a tenth for both customers via X only, X is blamed. If it does so 
 blamed. If it does so for all calls, the destination is blamed.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple

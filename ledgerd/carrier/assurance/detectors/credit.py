@@ -1,7 +1,5 @@
 """Compares what each partner owes, including calls that are not billed yet, with its credit limit and prepayments."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 A check does not learn what is usual. It only notes that this is due, so that another thread can do it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from typing import Final, NamedTuple
 

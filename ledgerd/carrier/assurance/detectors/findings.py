@@ -1,7 +1,5 @@
 """What the detectors read, and what they report."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal

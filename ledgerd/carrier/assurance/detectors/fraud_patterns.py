@@ -1,7 +1,5 @@
 """Finds floods of calls that nobody listens to, and describes the patterns that a node finds in announced calls."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

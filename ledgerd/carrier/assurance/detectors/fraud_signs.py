@@ -4,8 +4,6 @@ People call many number ranges, often in vain, and talk for very different times
 conference bridge answers every call, and a family talks for long.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence

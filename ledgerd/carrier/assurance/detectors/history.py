@@ -1,7 +1,5 @@
 """The period from which the detectors learn what is usual."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS

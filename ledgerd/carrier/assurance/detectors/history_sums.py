@@ -1,7 +1,5 @@
 """What the detectors need to know of earlier calls. It is summed once for each day, and stored for a month."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS

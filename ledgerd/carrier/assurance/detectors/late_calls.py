@@ -3,8 +3,6 @@
 Calls from before yesterday that are also over ``RECENT_MS`` old are history, and raise no alarm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds routes whose calls cost more than they are sold for."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Final, NamedTuple
 

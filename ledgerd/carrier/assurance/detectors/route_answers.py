@@ -4,8 +4,6 @@ Each route's sums are screened first, and each supplier's, which shows a fault o
 the few suspects are then read by customer, for ``blame``.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from operator import add

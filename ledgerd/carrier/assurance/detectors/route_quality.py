@@ -4,8 +4,6 @@ A supplier is also judged as a whole, which shows a fault on many small routes. 
 of its own route and MOS scale, so that a different mix of traffic is not a drop.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

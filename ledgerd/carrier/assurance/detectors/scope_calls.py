@@ -4,8 +4,6 @@ A busy carrier has millions of calls in a window, so they are summed in the data
 numbers.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ The first hours of a silence are compared with the earlier days that were about 
 compared with the weakest of all days, so that weekends and holidays need no calendar.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from array import array

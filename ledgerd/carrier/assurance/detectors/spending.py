@@ -4,8 +4,6 @@ With signs of fraud, a much smaller amount is reported. It is compared with the 
 spending that grows over days, because the newer part may have absorbed it.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

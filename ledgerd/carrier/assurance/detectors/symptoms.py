@@ -1,7 +1,5 @@
 """The ways in which the outcomes of a route's calls can change, and how to tell a change from chance."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

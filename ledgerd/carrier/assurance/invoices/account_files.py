@@ -1,7 +1,5 @@
 """Writes our calls to a supplier, and its rates over time, as the files that the checks of files read."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import compress, groupby, repeat
 from operator import itemgetter

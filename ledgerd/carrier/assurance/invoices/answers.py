@@ -1,7 +1,5 @@
 """Keeps a user's answers in the partner's profile, and asks the questions that its rate decks have left open."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Runs the check of a supplier's file against an account, and stores its result."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import secrets

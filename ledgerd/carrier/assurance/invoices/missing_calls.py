@@ -1,7 +1,5 @@
 """Finds reasons why the account may lack calls that a supplier has rightly billed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 from itertools import pairwise

@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md, "Check a supplier's invoice".
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final

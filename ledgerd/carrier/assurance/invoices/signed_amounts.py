@@ -6,8 +6,6 @@ longer say what is owed.
 Source: docs/settle/own-records.md, "Check a supplier's invoice".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md, "Other charges".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, get_args

@@ -1,7 +1,5 @@
 """The process that checks one supplier's file. It can be ended at any point, and returns all its memory."""
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import ExitStack, suppress
 from dataclasses import replace

@@ -7,8 +7,6 @@ twice does not show as a surplus.
 Source: docs/operate/service.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ An attempt depends only on the legs with its start, unless it is *loose*: then i
 block of numbers. The attempts that new legs change are replaced. They are added to the sums later, many at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

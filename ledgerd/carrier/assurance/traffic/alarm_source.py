@@ -1,7 +1,5 @@
 """Gives the detectors what they read: the recent attempts, and the sums of earlier days."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import Any
 

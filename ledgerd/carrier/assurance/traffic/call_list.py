@@ -1,7 +1,5 @@
 """Lists single attempts with both their sides."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Annotated, Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Converts the amounts of a view into one currency, each at the rate of its day."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/settle/traffic.md, "Exchange rates".
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Source: docs/settle/traffic.md, "Exchange rates".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Opens the instances of DuckDB in which legs are paired and sums are kept."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ Each chain's database is open in its own instance of DuckDB, so rows pass betwee
 paired in yet another instance, where they cannot take the memory that billing needs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager

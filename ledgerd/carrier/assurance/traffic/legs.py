@@ -45,8 +45,6 @@ tests/integration/carrier/assurance/traffic/service/test_sides.py.
 Source: docs/settle/traffic.md, "What is counted".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.util.time_units import DAY_MS

@@ -3,8 +3,6 @@
 Source: docs/settle/traffic.md, "Losses".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal

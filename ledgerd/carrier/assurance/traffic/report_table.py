@@ -1,7 +1,5 @@
 """Lays a view of the traffic out as a table, for a spreadsheet."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Final

@@ -1,7 +1,5 @@
 """Which calls a view of the traffic covers."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from itertools import chain
 from typing import Final, NamedTuple

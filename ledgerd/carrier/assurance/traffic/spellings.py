@@ -1,7 +1,5 @@
 """Gives a destination one name, however the decks capitalise and punctuate it. The first spelling is kept."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Stamps the legs of a period, so that whatever was derived from them can be recognised as outdated."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 

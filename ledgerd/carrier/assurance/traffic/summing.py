@@ -4,8 +4,6 @@ A period is a day or, on the last two or three days, an hour. The attempts of th
 can be added to them, and for the alarms. They reach the sums in large batches, and views add the rest.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Mapping

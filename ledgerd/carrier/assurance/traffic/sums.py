@@ -1,7 +1,5 @@
 """What is summed for each period, and by which columns. Views that need other columns read the legs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

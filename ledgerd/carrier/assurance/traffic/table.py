@@ -8,8 +8,6 @@ used_factor  the exchange rates by which the calls in ``loss_sums`` were chosen
 spelling     the names of destinations; see ``spellings``
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress

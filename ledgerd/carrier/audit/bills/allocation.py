@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Record a payment".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ledgerd.carrier.audit.books import Posting

@@ -5,8 +5,6 @@ Closings without bills follow other rules. Only the balance that they hand on is
 Source: docs/settle/own-statements.md, "The bill".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Letters".
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

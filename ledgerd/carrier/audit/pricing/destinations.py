@@ -1,7 +1,5 @@
 """Reads the rated numbers of calls from a copy of the vault, and from the files in which erasures keep their digits."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path

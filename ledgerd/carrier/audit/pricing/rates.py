@@ -5,8 +5,6 @@ The service combines decks into spans of time. This asks instead which deck gove
 Source: docs/settle/rates.md, "How decks combine".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence

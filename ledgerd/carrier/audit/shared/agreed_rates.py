@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Letters".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256

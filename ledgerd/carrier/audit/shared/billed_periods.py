@@ -7,8 +7,6 @@ Source: docs/settle/balances.md, "How calls are billed".
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ In ``call``, ``ours`` and ``theirs`` are what the chain, the vault and the corre
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Any, Final

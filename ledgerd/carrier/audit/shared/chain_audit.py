@@ -2,8 +2,6 @@
 
 # ruff: noqa: S608 - the SQL is made of constants
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import closing, nullcontext

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ The service merges each notice into the deck. This keeps them apart, and asks wh
 Source: docs/spec/protocol.md, "Rate notices", and docs/settle/rates.md, "Rules".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Letters".
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Opens a call file as ``ledgerctl connect`` would, so that its calls have the same identity either way."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress

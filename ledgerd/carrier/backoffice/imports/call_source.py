@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Sources".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Sequence

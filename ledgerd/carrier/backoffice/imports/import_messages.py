@@ -1,7 +1,5 @@
 """The request and the result of importing a call file, and the messages between the service and its reader."""
 
-from __future__ import annotations
-
 from statistics import median_low
 from typing import Any, Final, Literal, NamedTuple
 

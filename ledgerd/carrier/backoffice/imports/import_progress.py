@@ -6,8 +6,6 @@ that a crash kept from being noted is stored again, and its rows count as repeat
 Source: docs/connect/import.md, "If an import is interrupted".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The process that reads a call file for an import: it counts the calls, and sends them unless it is a preview."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import chain, count

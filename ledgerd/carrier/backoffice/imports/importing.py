@@ -3,8 +3,6 @@
 Source: docs/connect/import.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import AsyncGenerator, Collection

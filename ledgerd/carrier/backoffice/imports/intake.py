@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Connect your platform".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import ssl
 from collections.abc import AsyncIterator, Callable, Sequence

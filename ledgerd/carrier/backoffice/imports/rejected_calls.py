@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Rejected calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 from collections import Counter, defaultdict

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Rejected calls".
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

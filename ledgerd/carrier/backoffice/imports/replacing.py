@@ -5,8 +5,6 @@ The calls are withdrawn first. After a crash, the dead letters are still open, a
 Source: docs/operate/duplicates.md, "Possible duplicates".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from typing import Final

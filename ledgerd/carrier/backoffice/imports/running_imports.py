@@ -30,8 +30,6 @@ Tests: tests/integration/carrier/backoffice/imports/test_unread_calls.py.
 Source: docs/connect/import.md, "If an import is interrupted".
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import shutil

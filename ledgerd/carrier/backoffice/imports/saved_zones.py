@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Columns and profiles".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final

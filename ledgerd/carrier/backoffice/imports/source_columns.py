@@ -1,7 +1,5 @@
 """Describes the columns of a call file for the Import page: what each is taken for, with sample values."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta, timezone

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Sources".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Literal

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Columns and profiles".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path

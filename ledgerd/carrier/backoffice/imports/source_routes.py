@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "The API".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -8,8 +8,6 @@
 Source: docs/connect/import.md, "Undo an import".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import closing, suppress

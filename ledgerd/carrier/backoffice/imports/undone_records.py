@@ -5,8 +5,6 @@ A record belongs to a CDR if it has the partner, the times and the Call-ID. Afte
 Source: docs/adr/0065.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache

@@ -5,8 +5,6 @@ Its calls are recorded on the carrier's chain, which is created with the first s
 Source: docs/settle/own-records.md, "Add a partner".
 """
 
-from __future__ import annotations
-
 import dataclasses
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "Change the rates".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """Stores the answers about each partner's files, so that a question is asked only once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "Change the rates".
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import tempfile

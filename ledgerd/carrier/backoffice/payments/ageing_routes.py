@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Balances on a day".
 """
 
-from __future__ import annotations
-
 import asyncio
 from datetime import date
 from typing import Final, Literal

@@ -3,8 +3,6 @@
 Source: docs/spec/carrier-checkpoints.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

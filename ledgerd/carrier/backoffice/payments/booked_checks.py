@@ -6,8 +6,6 @@ total. Whatever matches one check of a file matches all of them.
 Source: docs/settle/books.md, "A second invoice".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 

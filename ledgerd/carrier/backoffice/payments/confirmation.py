@@ -3,8 +3,6 @@
 Source: docs/operate/backup.md, "After a restore".
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/settle/books.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Hashable

@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Start from your traffic".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import count, islice

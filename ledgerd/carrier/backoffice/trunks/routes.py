@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads a sample of a carrier's calls, and describes them as dialled, understood and priced. All functions block."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple

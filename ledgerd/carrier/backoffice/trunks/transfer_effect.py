@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Who owes whom".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal

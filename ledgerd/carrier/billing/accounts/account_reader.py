@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Who owes whom".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from threading import Lock

@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Assign trunks".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Final

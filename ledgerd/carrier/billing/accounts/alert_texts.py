@@ -3,8 +3,6 @@
 Source: docs/operate/alarms.md, "What is sent".
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ alerts are stored, so a restart does not repeat them.
 Source: docs/operate/settlement-service.md, "Alerts".
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Divides final blocks into the steps that are each added to the settlement database in one commit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/reference/stored-data.md, "Former chains".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final, Protocol

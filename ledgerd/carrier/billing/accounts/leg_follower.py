@@ -3,8 +3,6 @@
 Source: docs/adr/0061.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache

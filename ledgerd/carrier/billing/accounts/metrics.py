@@ -3,8 +3,6 @@
 docs/reference/metrics.md describes them.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Adds up an own account's days by period, so that showing it costs little more after a year than after a week."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence

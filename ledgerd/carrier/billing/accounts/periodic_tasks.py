@@ -1,7 +1,5 @@
 """Runs the periodic tasks of ``ledger-settle run``, such as alerts, each in a thread of its own."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterable

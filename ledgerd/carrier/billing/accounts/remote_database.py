@@ -6,8 +6,6 @@ MessagePack behind their length.
 Source: docs/operate/settlement-service.md, "The tables".
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress

@@ -6,8 +6,6 @@ New calls are added between the commits. Only this account is out of date until 
 Source: docs/adr/0061.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence

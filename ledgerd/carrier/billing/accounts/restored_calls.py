@@ -8,8 +8,6 @@ the carrier's chain, it happens if the database is rebuilt while the vault is an
 Source: docs/operate/backup.md, "After a restore".
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace

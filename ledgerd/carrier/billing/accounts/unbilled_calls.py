@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Calls on no statement".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -5,8 +5,6 @@ Partners can write any text into a dispute. As formatted text, ``<!channel>`` or
 Source: docs/operate/settlement-service.md, "Alerts".
 """
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Callable, Mapping

@@ -7,8 +7,6 @@ alert was accepted.
 Source: docs/operate/settlement-service.md, "Alerts".
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable

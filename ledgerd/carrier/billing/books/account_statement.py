@@ -1,7 +1,5 @@
 """The statement of account: all movements with one partner, with a running balance."""
 
-from __future__ import annotations
-
 import datetime as dt
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

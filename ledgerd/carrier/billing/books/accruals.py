@@ -7,8 +7,6 @@ account of their own, because the partner owes nothing before the statement.
 Source: docs/settle/books.md, "Calls of another month".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

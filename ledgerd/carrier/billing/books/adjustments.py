@@ -1,7 +1,5 @@
 """Turns notes, fees, opening balances, write-offs and suppliers' invoices into entries, and reverses entries."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import date

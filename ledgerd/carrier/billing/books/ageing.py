@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Balances on a day".
 """
 
-from __future__ import annotations
-
 import datetime as dt
 from bisect import bisect_left
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Lists what is left to pay for each, what is on account, and what is held back."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple

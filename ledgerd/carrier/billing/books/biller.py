@@ -9,8 +9,6 @@ it is in the next one's. Any other late entry changes its period at once, and is
 Source: docs/settle/own-statements.md, "The bill".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The contents of the books: the agreed periods, and the log of all that people have entered."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

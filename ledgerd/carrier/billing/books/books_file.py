@@ -1,7 +1,5 @@
 """The periods, entries and payments in the log of the books."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from pathlib import Path

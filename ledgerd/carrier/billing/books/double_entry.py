@@ -1,7 +1,5 @@
 """The journal as balanced entries: each debits one account and credits another, in the period that it belongs to."""
 
-from __future__ import annotations
-
 import datetime as dt
 import re
 from collections.abc import Mapping, Sequence

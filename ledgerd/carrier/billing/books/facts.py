@@ -1,7 +1,5 @@
 """What the account with a partner on one chain contributes to the carrier's books."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 import msgspec

@@ -6,8 +6,6 @@ then on February's statement. They explain the 40, so February gets an offset of
 Source: docs/settle/books.md, "Accept a supplier's invoice".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

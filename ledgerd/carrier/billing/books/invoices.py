@@ -6,8 +6,6 @@ invoice's period, and is owed in full.
 Source: docs/settle/books.md, "A second invoice".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The journal for an accounting system: a row for each charge, entry and reversal, dated when it was booked."""
 
-from __future__ import annotations
-
 import datetime as dt
 from collections.abc import Mapping
 from decimal import Decimal

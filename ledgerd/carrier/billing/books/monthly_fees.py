@@ -1,7 +1,5 @@
 """Starts and ends monthly fees, and makes an entry for each month that has ended."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Iterable, Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """Lists every change of a balance. The statement of account and both journals are views of this one list."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from types import MappingProxyType

@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Payment terms".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace

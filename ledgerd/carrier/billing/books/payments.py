@@ -1,7 +1,5 @@
 """Turns a payment into an entry, and divides it among its periods."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Computes due dates, overdue amounts, totals and tasks from the books and the accounts, without I/O."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal

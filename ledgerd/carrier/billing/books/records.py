@@ -1,7 +1,5 @@
 """The records in the log of the books. Each says who entered it, and none is ever changed or removed."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 import msgspec

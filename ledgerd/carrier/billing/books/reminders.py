@@ -5,8 +5,6 @@ They contain no free text, and therefore no telephone numbers.
 Source: docs/operate/alarms.md, "What is sent".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime

@@ -16,8 +16,6 @@ would let payments in opposite directions reopen each other's periods.
 Source: docs/settle/books.md, "Record a payment".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence

@@ -1,10 +1,8 @@
 """What users enter into the books, and the checks that all of it shares. The checks raise ConfigError."""
 
-from __future__ import annotations
-
+import datetime as dt
 import re
 from collections.abc import Callable, Collection
-from datetime import date
 from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
@@ -20,7 +18,7 @@ from ledgerd.rating.currencies import iso_places
 from ledgerd.rating.money import AMOUNT, TOTAL_PLACES, parse_amount, round_total
 from ledgerd.rating.periods import EPOCH
 
-FIRST_DATE: Final = date(2000, 1, 1)
+FIRST_DATE: Final = dt.date(2000, 1, 1)
 PERIODS_MAX: Final = 100
 ShortText = Annotated[str, Meta(max_length=140, pattern=r"^[^\x00-\x1f\x7f]*$(?!\n)")]
 _DATE: Final = Setting("date")
@@ -45,7 +43,7 @@ class PaymentRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     partner: str
     period: str = ""
     """One period, or up to 100 separated by commas. Empty for a prepayment, a refund or a payment on account."""
-    date: date
+    date: dt.date
     """The day on which the payment was made."""
     reference: ShortText
     """The bank's reference. A payment with the same periods, date, reference and amount needs ``another``."""
@@ -71,7 +69,7 @@ class EntryRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     ]
     """``invoice`` accepts a supplier's invoice, and ``release`` concedes an amount that was held back from it."""
     partner: str
-    date: date
+    date: dt.date
     reference: ShortText
     """The document's number, or the reason."""
     amount: str = ""
@@ -128,7 +126,7 @@ def parse_money(text: str, currency: str, *, settles: int = 0, where: Setting = 
     return amount
 
 
-def check_date(day: date, author: Author, where: Setting = _DATE) -> int:
+def check_date(day: dt.date, author: Author, where: Setting = _DATE) -> int:
     """Return the date of an entry as days since 1970."""
     number = (day - EPOCH).days
     # East of Greenwich, today may be tomorrow in UTC.

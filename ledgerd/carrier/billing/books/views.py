@@ -1,7 +1,5 @@
 """The books as the API and the page show them. Amounts are text, and not negative unless stated."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

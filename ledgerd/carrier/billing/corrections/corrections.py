@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Correct your records".
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence

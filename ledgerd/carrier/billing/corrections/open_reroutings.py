@@ -6,8 +6,6 @@ commands that have failed or were killed, and the carrier's service carries thes
 Source: docs/adr/0068.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import secrets

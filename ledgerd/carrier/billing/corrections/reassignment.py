@@ -5,8 +5,6 @@ The database only counts records that name no partner, so they are read from the
 Source: docs/settle/balances.md, "Correct your records".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple

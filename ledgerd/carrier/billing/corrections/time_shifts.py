@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Shift your times".
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from typing import Final, NamedTuple

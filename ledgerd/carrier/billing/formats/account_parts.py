@@ -5,8 +5,6 @@ An own account stores them in its journal, and two carriers send them to each ot
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 import re
 from enum import IntEnum
 from typing import Annotated, Final, Literal

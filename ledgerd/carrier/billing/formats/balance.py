@@ -5,8 +5,6 @@ A legacy statement has no details: its lines are its two charges and its credits
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from decimal import Decimal

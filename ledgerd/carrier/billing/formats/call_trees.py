@@ -6,8 +6,6 @@ runs, 112 bytes for each call. Digests are spread evenly, so equal ranges of the
 Source: docs/spec/protocol.md, "Statements".
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from bisect import bisect_left

@@ -6,8 +6,6 @@ so their digits are grouped with an invisible character, which ``comment_text`` 
 Source: docs/settle/disputes.md, "Open a dispute".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """Adapts the errors of the table readers to settlement, which lacks the options of the file checks."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 

@@ -5,8 +5,6 @@ They contain no telephone numbers: a prefix has at most ten digits.
 Source: docs/spec/protocol.md, "Letters".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import date

@@ -8,8 +8,6 @@ The talk time of each call is rounded up to seconds. Amounts are sums of call pr
 Source: docs/spec/protocol.md, "Statements".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from hashlib import sha256
 from pathlib import Path

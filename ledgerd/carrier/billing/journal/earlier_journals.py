@@ -7,8 +7,6 @@ whenever they are read, and never rewritten. Terms and corrections keep their ID
 Source: docs/adr/0064.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
 from typing import Final, NamedTuple

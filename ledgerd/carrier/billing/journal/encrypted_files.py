@@ -4,8 +4,6 @@ A file is a nonce, followed by AES-256-GCM with the file's name as associated da
 reader makes two passes: the first authenticates the file, and the second yields pieces that equal those of the first.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import secrets

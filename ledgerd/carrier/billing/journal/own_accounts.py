@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "What is stored".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from threading import Lock
 

@@ -27,8 +27,6 @@ Tests: tests/ledgerd/carrier/billing/journal, and tests/integration/service/test
 Source: docs/operate/settlement-service.md, "What is stored".
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

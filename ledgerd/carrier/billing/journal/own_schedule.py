@@ -6,8 +6,6 @@ that was lost or rolled back.
 Source: docs/operate/settlement-service.md, "What is stored".
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from itertools import pairwise

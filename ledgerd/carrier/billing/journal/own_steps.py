@@ -3,8 +3,6 @@
 Source: docs/adr/0064.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

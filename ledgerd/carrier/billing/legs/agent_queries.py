@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Call destinations".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from struct import unpack_from
 from typing import Any, Final

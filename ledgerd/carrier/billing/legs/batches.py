@@ -6,8 +6,6 @@ legs. They can be rebuilt from the other two, so deleting them loses nothing.
 Source: docs/adr/0061.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Loads many rows into DuckDB through a temporary file, which is ten times faster than inserting values."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

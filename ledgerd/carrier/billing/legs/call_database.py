@@ -34,8 +34,6 @@ Invariants:
 DuckDB leaves deleted data in its file. To erase it, the file is replaced with a copy (``_compact``).
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

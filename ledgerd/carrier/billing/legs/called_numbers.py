@@ -1,7 +1,5 @@
 """What an agent's vault adds to one of our records: its route, and the first digits of its called number."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "A file is damaged".
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterator

@@ -26,8 +26,6 @@ views, and its table ``record`` is empty.
 A record that waits longer than ``about.wait_ms`` is a difference, until the partner's record arrives.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

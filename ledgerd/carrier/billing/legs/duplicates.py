@@ -6,8 +6,6 @@ for keys that are in it. The file may have too many keys but never too few, and 
 missing or outdated.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

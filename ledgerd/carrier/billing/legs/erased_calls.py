@@ -5,8 +5,6 @@ They are the digits that the call's leg has anyway. Each erasure adds an encrypt
 Source: docs/settle/own-statements.md, "Erased numbers".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import defaultdict
 from collections.abc import Callable, Collection

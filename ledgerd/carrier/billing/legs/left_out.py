@@ -1,7 +1,5 @@
 """Counts our own records that name no partner, in the table ``unmatched``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final

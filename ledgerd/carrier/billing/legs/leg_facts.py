@@ -3,8 +3,6 @@
 Source: docs/settle/traffic.md, "The figures".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

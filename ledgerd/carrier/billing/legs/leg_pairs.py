@@ -3,8 +3,6 @@
 Source: docs/settle/traffic.md, "What is counted".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.util.time_units import MINUTE_MS

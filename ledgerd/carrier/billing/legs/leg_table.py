@@ -6,8 +6,6 @@ chain, so that statements and reports read both alike.
 Source: docs/adr/0061.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final
 

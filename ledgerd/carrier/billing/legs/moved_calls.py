@@ -3,8 +3,6 @@
 Source: docs/reference/stored-data.md, "Former chains".
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice

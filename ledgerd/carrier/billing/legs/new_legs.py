@@ -5,8 +5,6 @@ Legs that were priced by other terms than the present ones are not used, but reb
 Source: docs/adr/0061.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

@@ -5,8 +5,6 @@
 Source: docs/adr/0061.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from functools import lru_cache

@@ -27,8 +27,6 @@ partner, and only if an agreement with that partner covers its setup time.
 Source: docs/settle/partners.md, "Follow the calls".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from enum import Enum

@@ -6,8 +6,6 @@ while its call is read again, because an erasure may have taken the numbers.
 Source: docs/settle/ported-numbers.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

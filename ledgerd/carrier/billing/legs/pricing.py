@@ -3,8 +3,6 @@
 Source: docs/settle/rate-decks.md, and docs/settle/ported-numbers.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """What the queries for records have in common: how far they look, and how they pass many keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

@@ -7,8 +7,6 @@ calls up to the start are compared, without an index. Later calls are the router
 Source: docs/adr/0060.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ledgerd.base.runtime.clock import now_ms

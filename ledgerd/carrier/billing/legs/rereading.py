@@ -7,8 +7,6 @@ legs of own accounts are replaced in one transaction; their decks are applied by
 Source: docs/settle/partners.md, "Follow the calls".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace

@@ -6,8 +6,6 @@ of called number and minute remain those of the recorded time.
 Source: docs/settle/balances.md, "Shift your times".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

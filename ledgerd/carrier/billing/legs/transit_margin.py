@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "Transit calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from hashlib import blake2b

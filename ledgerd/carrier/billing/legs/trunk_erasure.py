@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final

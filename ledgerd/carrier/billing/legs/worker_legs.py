@@ -5,8 +5,6 @@ Each leg begins with the version of the terms that priced it. The service uses i
 Source: docs/adr/0069.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256

@@ -3,8 +3,6 @@
 Source: docs/adr/0061.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

@@ -6,8 +6,6 @@ Amounts are in 10^-4 of the currency.
 Source: docs/settle/balances.md, "How calls are billed".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property

@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Calls of another month".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from decimal import Decimal

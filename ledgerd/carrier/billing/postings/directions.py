@@ -6,8 +6,6 @@ if both carriers have the call as outgoing. Each function here covers one kind o
 Source: docs/settle/balances.md, "Amounts in doubt".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 

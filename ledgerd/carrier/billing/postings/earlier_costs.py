@@ -1,7 +1,5 @@
 """Finds the lines of a statement that change what a supplier charges for the calls of earlier periods."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 from enum import IntFlag
 from typing import Annotated, Final, Literal
 

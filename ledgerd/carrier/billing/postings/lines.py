@@ -6,8 +6,6 @@ not depend on how it is divided into calls, disputes and adjustments.
 Source: docs/settle/balances.md, "How calls are billed".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from decimal import Decimal

@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "What stops a signature".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal

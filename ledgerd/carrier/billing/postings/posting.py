@@ -37,8 +37,6 @@ change no line: they compute the figures that tell a carrier how far it can trus
 Source: docs/settle/balances.md, "How calls are billed".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace

@@ -7,8 +7,6 @@ records count, for as long as the calls are as the claim stated them.
 Source: docs/settle/disputes.md, "What a dispute decides".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ noise, but differences that lean one way, or that come from a clock offset, coun
 Source: docs/settle/balances.md, "Tolerated differences".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ Amounts are text with two decimals. Carriers are named as on the chain.
 Source: docs/settle/balances.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 

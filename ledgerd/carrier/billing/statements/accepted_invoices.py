@@ -3,8 +3,6 @@
 Source: docs/settle/books.md, "Accept a supplier's invoice".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One account's part of the carrier's books, with the closings that the service has not copied to them yet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 

@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Amounts in doubt".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ledgerd.base.runtime.clock import now_ms

@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "How calls are billed".
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy

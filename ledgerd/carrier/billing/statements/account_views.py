@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "See the account".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

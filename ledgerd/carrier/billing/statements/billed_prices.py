@@ -5,8 +5,6 @@ After an erasure or retention, a rebuilt database cannot price such a call, and 
 Source: docs/settle/own-statements.md, "Billed prices".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from itertools import chain, islice

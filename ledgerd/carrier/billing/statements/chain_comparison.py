@@ -5,8 +5,6 @@ A rebuilt database has exactly these legs, so rebuilding it removes any differen
 Source: docs/operate/settlement-service.md, "Before a statement is signed".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import ExitStack
 from operator import attrgetter

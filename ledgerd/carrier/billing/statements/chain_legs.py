@@ -4,8 +4,6 @@ A *leg* is a priced record, and a *place* is a record's position on the chain. A
 chain also has *moved* calls, which its journal keeps in files.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack

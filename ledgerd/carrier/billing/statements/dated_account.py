@@ -6,8 +6,6 @@ account's signings; the index after the last one stands for a draft.
 Source: docs/reference/accounts.md, "The PDF of an agreed statement".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Decides when the settlement service sums and hashes past days (see ``call_sums`` and ``day_trees``)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Final

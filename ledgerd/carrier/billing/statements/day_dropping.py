@@ -5,8 +5,6 @@ Whatever changes such a day has the account's calls read from the chain again.
 Source: docs/operate/settlement-service.md, "Drop old calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 

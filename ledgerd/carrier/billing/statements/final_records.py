@@ -6,8 +6,6 @@ all accounts reads the chain once.
 Source: docs/operate/settlement-service.md, "Before a statement is signed".
 """
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

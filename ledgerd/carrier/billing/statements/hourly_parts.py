@@ -1,7 +1,5 @@
 """A temporary file without a name, whose parts are found by partner and hour."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import weakref

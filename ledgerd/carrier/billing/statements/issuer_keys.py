@@ -5,8 +5,6 @@ A receipt would show the chain's totals. Instead, a key that is already proven e
 Source: docs/spec/statement-file.md, "Signature".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path

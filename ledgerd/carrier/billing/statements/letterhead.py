@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md, "The PDF".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

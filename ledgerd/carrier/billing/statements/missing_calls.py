@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "What stops a signature".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

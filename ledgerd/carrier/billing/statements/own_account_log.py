@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, suppress

@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property

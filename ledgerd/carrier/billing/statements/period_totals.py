@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md, "The bill".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

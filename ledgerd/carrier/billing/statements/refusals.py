@@ -1,7 +1,5 @@
 """Refuses to sign a statement that has obstacles, unless the user has accepted them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

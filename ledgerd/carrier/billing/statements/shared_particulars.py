@@ -5,8 +5,6 @@ The chain has none of this, and calls, rates and addresses can all change later.
 Source: docs/settle/balances.md, "The PDF".
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final

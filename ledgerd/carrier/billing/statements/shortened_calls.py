@@ -7,8 +7,6 @@ once: with the closing of its period or, if that was closed before the deck came
 Source: docs/settle/own-statements.md, "Erased numbers".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@ Whatever the file lacks is then read from the vault itself, so the result never 
 Source: docs/operate/settlement-service.md, "Before a statement is signed".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Source: docs/spec/statement-file.md, "Time stamps".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterator, Sequence
 from itertools import zip_longest

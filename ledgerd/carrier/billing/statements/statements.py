@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Agree on a balance".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import sha256
 from typing import Final

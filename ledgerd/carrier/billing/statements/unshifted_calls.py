@@ -13,8 +13,6 @@ A shift in an account that is shared with a partner has no such mark, so ``refus
 Source: docs/settle/balances.md, "Shift your times".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

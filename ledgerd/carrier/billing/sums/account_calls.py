@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "How calls are billed".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from functools import lru_cache

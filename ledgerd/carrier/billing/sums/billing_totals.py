@@ -3,8 +3,6 @@
 The total of each direction is rounded half up to two decimals; the balance is their difference.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from decimal import Decimal

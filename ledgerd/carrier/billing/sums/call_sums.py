@@ -7,8 +7,6 @@ Stored sums are not used if they are too coarse for a later statement or dispute
 Source: docs/settle/balances.md, "How calls are billed".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence

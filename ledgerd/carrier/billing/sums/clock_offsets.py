@@ -6,8 +6,6 @@ shows as a constant distance between unpaired records of equal duration.
 Source: docs/settle/balances.md, "Amounts in doubt".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence

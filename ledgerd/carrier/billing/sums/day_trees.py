@@ -7,8 +7,6 @@ change that leaves its calls as they were costs no hashing.
 Source: docs/spec/protocol.md, "Statements".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence

@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "In the browser".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from itertools import groupby

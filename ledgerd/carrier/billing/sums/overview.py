@@ -5,8 +5,6 @@ Amounts are text. Totals have two decimals and are rounded half up.
 Source: docs/operate/settlement-service.md, "In the browser".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Sums the voice quality and the emissions of a partner's calls in a period, for its statement."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The terms of all accounts on a chain, and from when their calls can be read."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/settle/rate-decks.md.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Collection, Iterator, Sequence
 

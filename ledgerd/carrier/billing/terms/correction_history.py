@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Correct your records".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, Literal, NamedTuple
 

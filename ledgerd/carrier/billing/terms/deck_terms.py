@@ -3,8 +3,6 @@
 Source: docs/settle/rate-decks.md, "In an agreement".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Checks and parses the terms that a user enters, for an own account or for an offer."""
 
-from __future__ import annotations
-
 import re
 from datetime import date
 

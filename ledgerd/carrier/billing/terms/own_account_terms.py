@@ -1,7 +1,5 @@
 """Reads from the journal and the schedule of an own account all that decides the prices of its calls."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md, "Add a partner".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """What the service needs to know about an agreement, in order to match and price its calls."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 A node imports this module, so it must not import the readers of rate decks.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Describes a rate for pages and commands."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import msgspec

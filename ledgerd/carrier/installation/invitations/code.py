@@ -4,8 +4,6 @@ A code is one word in Crockford's base 32 with a checksum, so that it survives e
 before anything is sent.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import unicodedata

@@ -1,7 +1,5 @@
 """Sends a guest's request to the inviter over TLS, after checking the inviter's key against the pin in the code."""
 
-from __future__ import annotations
-
 import hmac
 import http.client
 import ssl

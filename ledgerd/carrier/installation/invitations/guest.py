@@ -1,7 +1,5 @@
 """The guest's side of an invitation: presents new public keys, checks the offer, and creates the chain."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import sha256
 from typing import Final

@@ -4,8 +4,6 @@ An invitation is claimed by the first keys that are presented with its code. It 
 confirmed the fingerprint of the offer and every guest has accepted it.
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 from collections.abc import Iterator, Sequence

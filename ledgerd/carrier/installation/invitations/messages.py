@@ -1,7 +1,5 @@
 """The request that a guest repeats until its invitation is complete, the reply, and the fingerprint."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Annotated, Final, Literal
 

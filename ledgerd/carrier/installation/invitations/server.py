@@ -1,7 +1,5 @@
 """The route on the port for partners at which guests answer invitations."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

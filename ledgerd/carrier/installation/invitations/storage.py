@@ -1,7 +1,5 @@
 """What both sides of an invitation keep on disk. Each step replaces one file, so that any step can be repeated."""
 
-from __future__ import annotations
-
 from itertools import chain, count
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import cached_property
 from hashlib import blake2b

@@ -41,8 +41,6 @@ Nothing is stored before ``save``, which is part of the step's commit. After a c
 Source: docs/spec/matching.md, "Duplicates".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

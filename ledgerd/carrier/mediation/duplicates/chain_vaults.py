@@ -6,8 +6,6 @@ longer run.
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import product

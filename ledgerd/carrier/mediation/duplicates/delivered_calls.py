@@ -5,8 +5,6 @@ A row's key begins with the call's setup time, so new rows share pages and old o
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest

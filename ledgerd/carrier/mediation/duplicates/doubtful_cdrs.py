@@ -5,8 +5,6 @@ A doubtful CDR *claims* the sides of that call. As with matches, a side accounts
 Source: docs/operate/duplicates.md, "Possible duplicates".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import IntEnum

@@ -8,8 +8,6 @@ CDR describes it, so a person decides. A CDR that begins with such sides is held
 Source: docs/operate/runbook.md, "A file is damaged".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Iterable
 from typing import NamedTuple

@@ -5,8 +5,6 @@ Fingerprints are stored for 400 days, so what goes into a hash must not change.
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from functools import lru_cache

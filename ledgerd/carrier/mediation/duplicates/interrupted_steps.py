@@ -5,8 +5,6 @@ Otherwise, a trunk that moves between a crash and the restart would give its cal
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable

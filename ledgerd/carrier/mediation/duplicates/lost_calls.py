@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Lost calls".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

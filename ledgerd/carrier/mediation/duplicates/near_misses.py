@@ -5,8 +5,6 @@ A call accounts for one CDR of a source. If a call and its redial both resemble 
 Source: docs/operate/duplicates.md, "Possible duplicates".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

@@ -41,8 +41,6 @@ routed, so that the later ones find the earlier ones.
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain

@@ -1,7 +1,5 @@
 """Pairs the rows of one source with earlier calls, so that each call stands for at most one row. No I/O."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Mapping
 

@@ -9,8 +9,6 @@ again only after they have changed.
 Source: docs/operate/duplicates.md, "A source that reports calls twice".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections import Counter, defaultdict

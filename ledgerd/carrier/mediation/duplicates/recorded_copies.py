@@ -3,8 +3,6 @@
 Source: docs/operate/release-notes.md, "From earlier releases".
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ledgerd.records.vault.vault import Vault

@@ -42,8 +42,6 @@ plans of the *interrupted* step, and sends the calls to the same chains.
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence

@@ -6,8 +6,6 @@ within it only a Call-ID makes two CDRs the same call. Between sources, times an
 Source: docs/spec/matching.md, "Duplicates".
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from enum import Enum, auto
 from typing import Final, NamedTuple

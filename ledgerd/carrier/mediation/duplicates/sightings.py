@@ -3,8 +3,6 @@
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 from collections.abc import Sequence

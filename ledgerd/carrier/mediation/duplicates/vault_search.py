@@ -3,8 +3,6 @@
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from ledger.errors import LedgerError

@@ -3,8 +3,6 @@
 Source: docs/operate/duplicates.md, "A source in the wrong time zone".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from typing import Final

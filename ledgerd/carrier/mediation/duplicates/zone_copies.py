@@ -6,8 +6,6 @@ a call of the other, with at least ten different numbers. The CDRs that match at
 Source: docs/operate/duplicates.md, "A source in the wrong time zone".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple

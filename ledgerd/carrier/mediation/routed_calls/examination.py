@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Calls that need a decision".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/operate/duplicates.md.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

@@ -36,8 +36,6 @@ are delivered. In step 2, ``counted_as`` is ``waiting`` and ``counted_for`` has 
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ It has no personal data, so an erasure leaves it unchanged.
 Source: docs/adr/0062.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping

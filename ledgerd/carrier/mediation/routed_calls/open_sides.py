@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Calls that need a decision".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """The interface by which the router learns what calls would cost. The carrier's service has the rates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

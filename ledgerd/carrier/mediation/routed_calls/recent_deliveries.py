@@ -1,7 +1,5 @@
 """Remembers how old the calls are that the router has just passed on. Its counts have only their day in UTC."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """Creates and prunes the tables that ``table_list`` declares. Functions block, and raise StoreError."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from functools import cache

@@ -1,7 +1,5 @@
 """Lets the threads of a process share a vault that no agent keeps open. A vault can be open only once."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter

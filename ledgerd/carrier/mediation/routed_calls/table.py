@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, fields

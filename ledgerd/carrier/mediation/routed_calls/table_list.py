@@ -3,8 +3,6 @@
 The names and columns are a stored format. ``router_tables`` carries out what is declared here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The two ways in which chains take the router's calls."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 

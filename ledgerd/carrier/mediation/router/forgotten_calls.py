@@ -7,8 +7,6 @@ Until a chain has been read, the calls that it may have are held.
 Source: docs/operate/runbook.md, "A file is damaged".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

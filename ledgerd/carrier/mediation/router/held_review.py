@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final, NamedTuple
 

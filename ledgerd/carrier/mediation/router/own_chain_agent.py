@@ -6,8 +6,6 @@ router then writes a manifest that names their transactions, so that their loss 
 Source: docs/adr/0070.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sqlite3

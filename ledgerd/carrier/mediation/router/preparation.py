@@ -6,8 +6,6 @@ used only if that still holds. A worker that is out of date therefore changes no
 Source: docs/operate/workers.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Correct your trunks".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 from functools import cache

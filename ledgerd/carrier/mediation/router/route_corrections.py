@@ -5,8 +5,6 @@ A record commits to its called number, so the correction is stored in the call's
 Source: docs/settle/balances.md, "Correct your trunks".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Literal, NamedTuple
 

@@ -36,8 +36,6 @@ whatever the trunks are by then, and these recognise the calls that they already
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sqlite3

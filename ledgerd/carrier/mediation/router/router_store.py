@@ -3,8 +3,6 @@
 ``routed_calls.table_list`` declares the tables.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Mapping
 from pathlib import Path

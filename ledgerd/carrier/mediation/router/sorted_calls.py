@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final

@@ -6,8 +6,6 @@ together, with the call and its route, and the chain's agent builds the record. 
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 from functools import cached_property, lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """How much of its spool the router reads in one step."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.agent.spool.spool import GROUP_BYTES_MAX

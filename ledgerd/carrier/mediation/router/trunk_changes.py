@@ -6,8 +6,6 @@ with those that it had before, so it does not matter whether a command, a page o
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence

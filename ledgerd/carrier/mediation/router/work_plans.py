@@ -1,7 +1,5 @@
 """Keeps the workers' plan in step with the router's table, the chains' builders and the accounts' terms."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Mapping
 from hashlib import blake2b

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Calls in doubt".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Sequence

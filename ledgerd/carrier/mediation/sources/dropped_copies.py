@@ -6,8 +6,6 @@ any other CDR of its call is recorded.
 Source: docs/connect/import.md, "Undo an import".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple

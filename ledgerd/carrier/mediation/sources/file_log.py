@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Sources".
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterable

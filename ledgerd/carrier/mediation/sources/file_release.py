@@ -6,8 +6,6 @@ generation, because a chain keeps the keys of the first.
 Source: docs/adr/0065.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -5,8 +5,6 @@ The files are beside the copies of the router's tables, which neither backups no
 Source: docs/operate/privacy.md, "Where data is stored".
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

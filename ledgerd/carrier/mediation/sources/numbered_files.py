@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Missing record numbers".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from typing import Final

@@ -9,8 +9,6 @@ fingerprint, the hash of a call's numbers is short and changes with its slot of 
 Source: docs/operate/duplicates.md, "A source that reports calls twice".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import OrderedDict
 from collections.abc import Iterable

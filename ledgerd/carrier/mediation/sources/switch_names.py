@@ -1,7 +1,5 @@
 """Reads which switch wrote a CDR, so that a saved time zone is not applied to the files of another. No I/O."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

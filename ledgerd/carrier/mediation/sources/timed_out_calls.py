@@ -3,8 +3,6 @@
 Source: docs/settle/closing.md, "Notices".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from typing import NamedTuple

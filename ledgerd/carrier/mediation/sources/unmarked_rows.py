@@ -7,8 +7,6 @@ belongs to both, and undoing one import leaves it recorded.
 Source: docs/connect/import.md, "Undo an import".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Sequence
 from typing import Final

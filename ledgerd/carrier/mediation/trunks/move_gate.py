@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Correct your trunks".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Final

@@ -6,8 +6,6 @@ some weeks. Its field and its network remain, so that a new trunk can be ruled o
 Source: docs/operate/trunks.md, "Assign an address or a field".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -6,8 +6,6 @@ that was changed or removed comes back other than by a command, no period can be
 Source: docs/operate/runbook.md, "A file is damaged".
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Start from your traffic".
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Assign a trunk".
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterable, Mapping, Sequence

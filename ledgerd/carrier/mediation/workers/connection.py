@@ -1,7 +1,5 @@
 """Sends a worker's requests to its service, after checking the service's TLS key."""
 
-from __future__ import annotations
-
 import http.client
 from contextlib import ExitStack, closing
 from functools import partial

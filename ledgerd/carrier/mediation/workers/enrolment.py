@@ -3,8 +3,6 @@
 Source: docs/operate/workers.md, "Add a worker".
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 import secrets

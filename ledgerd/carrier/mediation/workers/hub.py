@@ -3,8 +3,6 @@
 Source: docs/operate/workers.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections import Counter

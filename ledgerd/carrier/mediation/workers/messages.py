@@ -1,7 +1,5 @@
 """The requests of a worker to its service, and their responses. Both sides run the same version."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Final, NamedTuple
 

@@ -6,8 +6,6 @@ a take-over, or if another program has used the group.
 Source: docs/operate/workers.md, "Offsets and closing".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/operate/workers.md.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final

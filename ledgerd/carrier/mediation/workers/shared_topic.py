@@ -3,8 +3,6 @@
 Source: docs/operate/workers.md, "Offsets and closing".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

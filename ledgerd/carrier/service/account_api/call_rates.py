@@ -1,7 +1,5 @@
 """Finds the rate that priced one call."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final

@@ -5,8 +5,6 @@ Nothing is carried over from an earlier reading, so all checks are as current as
 Source: docs/settle/closing.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -6,8 +6,6 @@ line of JSON each. While the service writes a copy, it sends spaces before the r
 Source: docs/operate/settlement-service.md, "The tables".
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -4,8 +4,6 @@ A large one takes longer than any client or proxy waits for a response, so the n
 therefore only appended to. The node deletes it when the download ends, which also stops an unfinished one.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import secrets

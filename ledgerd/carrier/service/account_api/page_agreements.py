@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Agree with a partner".
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import ExitStack, suppress

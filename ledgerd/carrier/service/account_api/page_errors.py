@@ -1,7 +1,5 @@
 """Converts errors for the API and its pages, whose users have request fields instead of commands and options."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -5,8 +5,6 @@ Requests and responses are a line of JSON each, on a socket in the folder of ``l
 Source: docs/operate/settlement-service.md, "In the browser".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

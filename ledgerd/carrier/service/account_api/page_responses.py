@@ -1,7 +1,5 @@
 """Responses of the API's settlement routes. Their docstrings appear in the OpenAPI document."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from decimal import Decimal
 from typing import Annotated

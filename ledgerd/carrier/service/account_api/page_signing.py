@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "In the browser".
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import tempfile

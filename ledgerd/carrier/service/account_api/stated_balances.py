@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "In the browser".
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from ledgerd.carrier.billing.formats.balance import balance_document, statement_payments

@@ -1,7 +1,5 @@
 """Runs a job on files in a child process, which can be ended at any point and then returns all its memory."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

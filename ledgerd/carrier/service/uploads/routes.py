@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "The API".
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

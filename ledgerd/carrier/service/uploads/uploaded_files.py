@@ -3,8 +3,6 @@
 The files contain telephone numbers. They have no name on disk, so a crash leaves none behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import shutil

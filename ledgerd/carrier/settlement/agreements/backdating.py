@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Agree with a partner".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal

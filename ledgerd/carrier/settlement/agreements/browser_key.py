@@ -5,8 +5,6 @@ The page polls for the message to sign while its request is in progress, and ret
 Source: docs/settle/partners.md, "The governance key".
 """
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import Future
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 from ledgerd.carrier.settlement.messages.correspondence import Correspondence
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents
 from ledgerd.carrier.settlement.messages.partner_messages import IsoSupport

@@ -6,8 +6,6 @@ nobody else can have written it. It does not go on the chain, where the keys cou
 Source: docs/operate/backup.md, "Missing link keys".
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

@@ -5,8 +5,6 @@ These were released for own accounts too, whose terms therefore appear as our ac
 Source: docs/adr/0064.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache

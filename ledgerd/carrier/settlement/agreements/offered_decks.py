@@ -1,7 +1,5 @@
 """Lists the rate decks of an offer for showing and exporting, whether they are in messages or in a rate schedule."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 

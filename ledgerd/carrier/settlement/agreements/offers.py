@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Agree with a partner".
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from ledger.state_entries import AgreementEntry

@@ -5,8 +5,6 @@ Errors name the options of ``ledgerctl agreement propose``; the pages replace th
 Source: docs/settle/partners.md, "Agree with a partner".
 """
 
-from __future__ import annotations
-
 import secrets
 import tempfile
 from collections.abc import Mapping, Sequence

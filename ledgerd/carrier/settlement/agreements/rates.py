@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections import Counter
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ partner, and asks for the same.
 Source: docs/operate/privacy.md, "Links".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple

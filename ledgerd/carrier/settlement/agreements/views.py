@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Agree with a partner".
 """
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime

@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Follow the calls".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING

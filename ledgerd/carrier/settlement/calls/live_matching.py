@@ -32,8 +32,6 @@ partner, however few the calls, so it is not used here. New records are compared
 hash with them, so a step costs the same however many partners and calls the database has.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

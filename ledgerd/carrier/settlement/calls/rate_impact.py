@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "See what changes".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Final, NamedTuple

@@ -1,9 +1,8 @@
 """Writes the results of matching to the database, with the same few statements for any number of partners."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from types import NoneType
+from typing import Final, NamedTuple, get_args
 
 import msgspec
 
@@ -64,12 +63,12 @@ class _SeenRecord(msgspec.Struct, gc=False, rename=short_name):
     shift_ms: int | None
 
 
-_TYPES: Final = {
-    "int": "BIGINT",
-    "str": "VARCHAR",
-    "bool": "BOOLEAN",
-    "Sequence[int]": "BIGINT[]",
-    "LegFacts": FACTS_TYPE,
+_TYPES: Final[dict[object, str]] = {
+    int: "BIGINT",
+    str: "VARCHAR",
+    bool: "BOOLEAN",
+    Sequence[int]: "BIGINT[]",
+    LegFacts: FACTS_TYPE,
 }
 
 
@@ -134,7 +133,8 @@ def _insert(tables: CallDatabase, table: str, kind: type[msgspec.Struct], rows: 
     values = []
     for name, annotation in kind.__annotations__.items():
         short = short_name(name)
-        columns[short] = _TYPES[annotation.removesuffix(" | None")]
+        is_optional = NoneType in get_args(annotation)
+        columns[short] = _TYPES[get_args(annotation)[0] if is_optional else annotation]
         is_price = name.startswith("units")
         values.append(f"{price_sql(short)} AS {name.replace('units', 'price')}" if is_price else f"{short} AS {name}")
     with json_rows(columns, rows) as source:

@@ -3,8 +3,6 @@
 Source: docs/settle/disputes.md, "Ask an arbiter".
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/settle/disputes.md, "Open a dispute".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Annotated, Any, Final
 

@@ -5,8 +5,6 @@ Functions that change a dispute return after some seconds, when the change is fi
 Source: docs/settle/disputes.md, "Open a dispute".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import islice
 from typing import Annotated, Final

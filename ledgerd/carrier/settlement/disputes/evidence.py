@@ -6,8 +6,6 @@ and the partner-reference keys of the days of these records. It reveals nothing 
 Source: docs/settle/disputes.md, "Ask an arbiter".
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from pathlib import Path

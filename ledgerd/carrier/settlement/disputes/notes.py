@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Credit and debit notes".
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from ledger.errors import ConfigError

@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Shift your times".
 """
 
-from __future__ import annotations
-
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.settlement.history.shift_history import find_shifts
 from ledgerd.carrier.settlement.messages.encrypted_messages import MessageContents

@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "Review a statement".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.carrier.billing.postings.views import StatementReview

@@ -3,8 +3,6 @@
 Source: docs/settle/disputes.md, "Open a dispute".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import combinations
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Reads credit and debit notes, and the answers to them, from the messages between two carriers."""
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 from ledger.state.agreements import pair_of

@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "Rules".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 

@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Correct your records".
 """
 
-from __future__ import annotations
-
 from ledgerd.base.runtime.clock import now_ms
 from ledgerd.carrier.billing.formats.account_parts import Correction
 from ledgerd.carrier.billing.terms.correction_history import CorrectionHistory, MadeCorrection, MadeShift

@@ -6,8 +6,6 @@ the settlement service stores.
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from ledger.codec import decode

@@ -6,8 +6,6 @@ carriers always compute their statements from the same times.
 Source: docs/settle/balances.md, "Shift your times".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 

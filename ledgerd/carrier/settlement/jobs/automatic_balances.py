@@ -6,8 +6,6 @@ totals. The carriers take turns in sending, so that tolerated differences favour
 Source: docs/settle/balances.md, "Agree automatically".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Literal
 

@@ -6,8 +6,6 @@ different balances until one of them sends its statement.
 Source: docs/settle/partners.md, "Follow the calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

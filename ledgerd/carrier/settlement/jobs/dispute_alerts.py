@@ -6,8 +6,6 @@ and a second one a day before the deadline for the answer.
 Source: docs/operate/settlement-service.md, "Alerts".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, NamedTuple

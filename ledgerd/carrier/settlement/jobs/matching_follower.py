@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Follow the calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ Both carriers and the chain have the same digest of the terms. Terms contain no 
 Source: docs/spec/protocol.md, "Letters".
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from hashlib import sha256
 from typing import Annotated, Final, Literal

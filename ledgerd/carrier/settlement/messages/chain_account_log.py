@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md, "Agree with a partner".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ would gain; no counter-offer or award can be higher. No field can contain a tele
 Source: docs/spec/protocol.md, "Claims".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from typing import Annotated, Final, Literal

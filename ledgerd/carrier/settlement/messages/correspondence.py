@@ -1,7 +1,5 @@
 """The messages of an account, sorted into offers, price lists, statements and the rest."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

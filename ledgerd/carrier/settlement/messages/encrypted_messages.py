@@ -9,8 +9,6 @@ No kind of message has a field for telephone numbers.
 Source: docs/spec/protocol.md, "Letters".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from hmac import compare_digest
 from typing import Annotated, Final

@@ -3,8 +3,6 @@
 Source: docs/operate/service.md, "Reconciliation".
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from ledger.util.time_units import DAY_MS

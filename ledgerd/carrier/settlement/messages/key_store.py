@@ -5,8 +5,6 @@ The private key of an agreement is deleted as soon as the partner-reference keys
 Source: docs/operate/settlement-service.md, "Keys".
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Accounts".
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Annotated, Final, Literal
 

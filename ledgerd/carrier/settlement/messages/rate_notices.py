@@ -6,8 +6,6 @@ past. If it raises a rate or removes a destination before the agreed notice peri
 Source: docs/settle/rates.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Annotated, Final, Literal, NamedTuple

@@ -5,8 +5,6 @@ Both carriers have the records of both sides, so each can compute exactly what t
 Source: docs/settle/balances.md, "Agree on a balance".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

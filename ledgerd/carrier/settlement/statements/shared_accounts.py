@@ -3,8 +3,6 @@
 Source: docs/settle/partners.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Amounts in doubt".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from ledger.util.time_units import DAY_MS

@@ -6,8 +6,6 @@ when the rates change. If the number is gone by then, the call keeps a shorter p
 Source: docs/reference/accounts.md, "Obstacles".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final

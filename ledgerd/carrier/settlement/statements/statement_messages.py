@@ -3,8 +3,6 @@
 Source: docs/settle/balances.md, "Agree on a balance".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import chain, islice
 from typing import Any, Final, cast

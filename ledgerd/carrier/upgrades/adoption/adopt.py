@@ -6,8 +6,6 @@ The directory is built from copies, below ``STAGING``. The old services are reti
 Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

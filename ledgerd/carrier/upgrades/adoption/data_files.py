@@ -5,8 +5,6 @@ CDRs without a record go to the intake, which routes and counts them like new on
 Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

@@ -6,8 +6,6 @@ has the original, and the carrier's directory.
 Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

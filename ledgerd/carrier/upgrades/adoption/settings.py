@@ -3,8 +3,6 @@
 Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import fields
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/operate/upgrade.md, "Move to `ledgerd serve`".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Final

@@ -6,8 +6,6 @@ former chain as it was. What follows the rename is repeated at each start.
 Source: docs/reference/stored-data.md, "Former chains".
 """
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Reads the ``books.json`` of release 1.2.0, which has lists of payments and terms instead of a log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

@@ -4,8 +4,6 @@ Every code keeps the rate that it had at every instant. The journal's files stay
 migration starts again from the beginning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md, "Erased numbers".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final

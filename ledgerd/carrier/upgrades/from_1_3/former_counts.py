@@ -5,8 +5,6 @@ It exists only to migrate earlier data.
 Source: docs/adr/0070.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import Path

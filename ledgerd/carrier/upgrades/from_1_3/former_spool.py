@@ -5,8 +5,6 @@ It exists only to migrate earlier data.
 Source: docs/adr/0070.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 One line of the log has all entries and the file's hash, so a kill leaves either all or none of them.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Makes the questions about what a deck does not say stop no closing. Release 1.4.0 stored that they do."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Converts the tables that the routers of releases 1.1 to 1.4 kept in their vaults."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/operate/release-notes.md, "From earlier releases".
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress

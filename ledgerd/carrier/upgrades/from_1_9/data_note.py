@@ -3,8 +3,6 @@
 Source: docs/operate/node.md, "Missing data".
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from pathlib import Path

@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Verify an erasure".
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

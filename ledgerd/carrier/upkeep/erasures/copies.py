@@ -3,8 +3,6 @@
 They are searched for erased data. Opening them as a spool or vault would write to them.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Container, Iterator
 from pathlib import Path

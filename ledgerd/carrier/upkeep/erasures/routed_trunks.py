@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Collection, Mapping

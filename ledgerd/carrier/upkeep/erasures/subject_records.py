@@ -5,8 +5,6 @@ The vault's indexes lead only to records whose caller or callee was read correct
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from ledgerd.carrier.mediation.trunks.seen_trunks import SeenTrunks

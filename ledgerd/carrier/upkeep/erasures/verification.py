@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Verify an erasure".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from ledgerd.agent.dead_letters.erasure import ErasureTarget

@@ -3,8 +3,6 @@
 Source: docs/spec/file-formats.md, "Closing archive".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from hashlib import sha256

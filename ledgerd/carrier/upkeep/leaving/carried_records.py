@@ -32,8 +32,6 @@ tests/integration/carrier/upkeep/leaving/test_lost_quorum.py.
 Source: docs/operate/leaving.md, "What is carried over".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ since becomes a note. The calls of all other days are recorded again. Every step
 Source: docs/operate/leaving.md, "What is carried over"; docs/adr/0052.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace

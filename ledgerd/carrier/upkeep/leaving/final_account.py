@@ -3,8 +3,6 @@
 Source: docs/operate/leaving.md, "What is carried over".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/operate/leaving.md, "A larger chain".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Finds the records in transactions that are not final, without those whose call already counts on the chain."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/operate/leaving.md, "What the archive proves".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing

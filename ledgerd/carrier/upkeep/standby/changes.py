@@ -5,8 +5,6 @@ Each frame is preceded by its length (4 bytes). An empty frame only shows that t
 The size of a block must never change, because primary and standby compare digests of blocks.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterable, Iterator, Mapping

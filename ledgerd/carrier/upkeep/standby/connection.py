@@ -1,7 +1,5 @@
 """Sends the standby's requests to the primary, after checking the primary's TLS key."""
 
-from __future__ import annotations
-
 import http.client
 import io
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Finds the blocks of a file that differ from the standby's copy, reading as few as possible."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator, Iterable
 from contextlib import ExitStack

@@ -10,8 +10,6 @@
 Source: docs/operate/availability.md.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ The database may be older than the rest of a copy, because the service reads the
 Source: docs/operate/availability.md, "How it works".
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

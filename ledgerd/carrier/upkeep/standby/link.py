@@ -3,8 +3,6 @@
 Source: docs/operate/availability.md.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Lists the files of a carrier's directory. Everything is copied, except what a process recreates when it starts."""
 
-from __future__ import annotations
-
 import fnmatch
 import os
 import re

@@ -3,8 +3,6 @@
 Source: docs/operate/availability.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 from collections.abc import Callable, Generator, Iterator, Sequence

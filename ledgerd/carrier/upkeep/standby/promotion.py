@@ -3,8 +3,6 @@
 Source: docs/operate/availability.md, "Take over".
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from contextlib import suppress

@@ -11,8 +11,6 @@ are synced before the list of changes that refers to them is stored, and deleted
 Source: docs/operate/availability.md, "How it works".
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Collection, Iterable, Iterator

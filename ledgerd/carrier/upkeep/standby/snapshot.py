@@ -9,8 +9,6 @@
 Source: docs/operate/availability.md, "How it works".
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator, Sequence

@@ -9,8 +9,6 @@ what the far end reported about the stream that it received. ``txjitter`` and ``
 itself. In the names of mean, lowest and highest scores, such as ``avgrxmes``, rx and tx are swapped.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Mapping, Sequence

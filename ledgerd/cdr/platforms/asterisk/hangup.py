@@ -4,8 +4,6 @@ Asterisk itself only writes a disposition. The dialplan can add the SIP response
 up; docs/connect/asterisk.md has the necessary lines.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

@@ -9,8 +9,6 @@ of a call.
 Source: Cisco, Call Reporting and Billing Administration Guide for Cisco Unified Communications Manager, release 15.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final

@@ -4,8 +4,6 @@ Source: Cisco, Call Reporting and Billing Administration Guide for Cisco Unified
 "Codec Types", "Call Termination Cause Codes", "Convert Signed Decimal Value to IP Address".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from ipaddress import IPv4Address
 from typing import Final

@@ -6,8 +6,6 @@ variables.
 FreeSWITCH measures the quality of the stream that it **receives**. In the caller's leg this is what the callee hears.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -4,8 +4,6 @@ The encoding is detected from the content, because mod_json_cdr sends a wrong Co
 ``disable-100-continue``. Files of CDRs that could not be posted have the same encoding as posts, but without ``cdr=``.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import contextlib

@@ -7,8 +7,6 @@ hangup cause.
 Source: FreeSWITCH 1.10, ``sofia_on_hangup`` and ``hangup_cause_to_sip`` of mod_sofia.c, the causes of switch_types.h.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

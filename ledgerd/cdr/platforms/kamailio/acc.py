@@ -10,8 +10,6 @@ A proxy without the dialog module writes no CDRs, but these lines:
 docs/reference/cdr-fields.md describes the fields, and docs/connect/kamailio.md the configuration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final

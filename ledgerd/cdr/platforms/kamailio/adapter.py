@@ -15,8 +15,6 @@ No I/O. Invalid input raises FieldError or EncodingError, never anything else.
 A valid CDR is read in a single pass. Any other is read again by ``kamailio_tolerant``, without its invalid values.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache, partial

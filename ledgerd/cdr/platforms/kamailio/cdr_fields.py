@@ -1,7 +1,5 @@
 """The fields of Kamailio's CDRs and the meaning of their values."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

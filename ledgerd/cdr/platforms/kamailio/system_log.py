@@ -5,8 +5,6 @@ Each becomes the document that ``acc_json`` would have written.
 Source: docs/connect/kamailio.md, "Without changing the proxy".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

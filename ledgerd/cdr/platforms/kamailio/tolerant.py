@@ -4,8 +4,6 @@ Values may be JSON (``cdr_pre_encoded_prefix``), numbers or null from a script, 
 ``NON-UTF8``. An unreadable value counts as not set, with a note if the record would have contained it.
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 import re

@@ -4,8 +4,6 @@ Each mapping has its own path, ``/v1/ingest/NAME``. In the spool they all have t
 array of the mapping's name and the row: ``["our-pbx", {"callid": "17"}]``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

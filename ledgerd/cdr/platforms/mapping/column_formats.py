@@ -8,8 +8,6 @@ If the dates contradict the mapping, the whole file is refused, because on the f
 would not be noticed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ The reader has these values already, and passes the call on with the document. O
 such as a dead letter, is decoded.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import sha256
 from operator import attrgetter

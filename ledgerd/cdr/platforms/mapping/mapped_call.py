@@ -4,8 +4,6 @@ Caller, callee, times, duration and result are required: if one cannot be read, 
 are left out with a note. No I/O. docs/connect/mapping.md describes the keys of a mapping, and how each value is read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
 from typing import Final

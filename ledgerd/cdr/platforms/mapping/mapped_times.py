@@ -1,7 +1,5 @@
 """Determines setup, answer and end of the call in a row, according to a mapping file."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ required fields use them directly. Optional fields use ``read_optional``, which 
 note.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from decimal import Decimal

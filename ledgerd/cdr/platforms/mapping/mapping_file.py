@@ -3,8 +3,6 @@
 docs/connect/mapping.md describes the format, which is TOML. Errors name the file and the key.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Finds the values of a row by column name, regardless of letter case and blanks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ The codec registry cannot hold them, because chains pin its hash. All values ass
 Source: ITU-T G.113 (09/2024), Appendices I, IV and V; docs/spec/quality-models.md, "Codec values".
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from ledger.cdr import AudioBand

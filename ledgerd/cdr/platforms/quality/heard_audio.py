@@ -7,8 +7,6 @@ between two scales. Dead air is recorded as a worst reading with 100 % loss.
 Source: docs/reference/quality.md, "Captures and mirrored traffic".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple

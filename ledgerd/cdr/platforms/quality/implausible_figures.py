@@ -4,8 +4,6 @@ Causes are jumps in timestamps, counters that were never set, and phones that re
 contradict the MOS itself, ``ledgerd.records.record_quality`` leaves out the whole quality.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 

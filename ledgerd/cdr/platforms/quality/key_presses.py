@@ -3,8 +3,6 @@
 Source: docs/spec/quality-models.md, "Key presses".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.models.tables import Codec

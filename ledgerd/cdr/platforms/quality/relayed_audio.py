@@ -19,8 +19,6 @@ The method stays that of the source, because averages are by method. No I/O, onl
 Source: docs/spec/quality-models.md, "Calls through rtpengine".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 A report is the packet itself, in hex or base64, or the JSON object that rtpengine and captagent make of it for Homer.
 """
 
-from __future__ import annotations
-
 import base64
 import struct
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ have the names and units of the RFC. Alternatively, ``block`` contains the whole
 docs/connect/voice-metrics.md.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from typing import Any, Final

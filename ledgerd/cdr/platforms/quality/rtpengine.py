@@ -11,8 +11,6 @@ Units of rtpengine: MOS times 10 with 0 for none, round trips in microseconds, j
 whole percent, times in seconds since 1970; octets include the 12 octets of each RTP header.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -9,8 +9,6 @@ No I/O, only integers.
 Source: ledger/models/rtpengine10_mos.py, ledger/models/rtpengine13_mos.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple

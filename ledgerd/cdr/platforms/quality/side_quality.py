@@ -6,8 +6,6 @@ it was already missing on arrival, and so on which side it happened.
 Source: docs/spec/quality-models.md, "Each side of a call".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

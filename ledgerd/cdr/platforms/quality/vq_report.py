@@ -7,8 +7,6 @@ Units: loss and densities in percent, times in milliseconds, levels in dBm0. A M
 unavailable, as in RFC 3611. Video streams are ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

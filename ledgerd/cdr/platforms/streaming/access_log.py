@@ -3,8 +3,6 @@
 Formats: common and combined of nginx and Apache, the standard log of CloudFront, and JSON of many servers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple

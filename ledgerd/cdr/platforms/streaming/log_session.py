@@ -13,8 +13,6 @@ of all documents of a session are evaluated together, in the order of their time
 Times are UTC milliseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from enum import IntFlag
 from itertools import pairwise

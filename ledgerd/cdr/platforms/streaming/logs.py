@@ -9,8 +9,6 @@ Players do not report the picture size. The operator can configure it for each b
 No I/O. Invalid input raises EncodingError or FieldError, never anything else.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

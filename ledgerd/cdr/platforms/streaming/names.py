@@ -3,8 +3,6 @@
 Manifests have the codec names of RFC 6381, ``avc1.640028``; people and tools write ``H.264`` or ``h264``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -7,8 +7,6 @@ seconds; a stall at position 0 is the startup delay. ``IGen`` describes the scre
 No I/O.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.streaming_session import AudioCodec, Shown, StreamMethod, StreamQuality

@@ -5,8 +5,6 @@ Player in ``stats``, or the input of ITU-T P.1203. If it has ``sent`` by the vie
 server's clock, all times are corrected by the difference.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

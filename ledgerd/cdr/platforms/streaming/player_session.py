@@ -4,8 +4,6 @@ Unreadable values are left out with a note, so that the rest of the session can 
 integers whose names end with the unit.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import pairwise

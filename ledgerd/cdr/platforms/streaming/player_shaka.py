@@ -6,8 +6,6 @@ long each track was shown. Buffering before the first picture is not a stall. Wi
 No I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Several changes at once".
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 from typing import Annotated, Any, Final

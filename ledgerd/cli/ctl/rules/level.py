@@ -3,8 +3,6 @@
 Source: docs/operate/service-levels.md.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Annotated, Any, Final
 from urllib.parse import urlencode

@@ -3,8 +3,6 @@
 Source: docs/operate/service-levels.md, "Evidence and floors".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Source: docs/operate/service-levels.md, "Evidence and floors".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Source: docs/operate/service-levels.md, "Find the cause of a breach".
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import msgspec

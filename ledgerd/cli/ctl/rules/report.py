@@ -3,8 +3,6 @@
 Source: docs/operate/service-levels.md, "The monthly report".
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Write a rule".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Final
 

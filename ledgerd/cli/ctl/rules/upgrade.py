@@ -3,8 +3,6 @@
 Source: docs/operate/members.md, "Change the rules".
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Annotated, Any
 

@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Assign an address or a field".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Literal
 

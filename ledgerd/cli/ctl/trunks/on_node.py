@@ -3,8 +3,6 @@
 Source: docs/operate/pairs.md, "Add a trunk".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Prints declared trunks, their previews, and proposals."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any

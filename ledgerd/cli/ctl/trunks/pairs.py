@@ -3,8 +3,6 @@
 Source: docs/operate/pairs.md, "Compare".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Final
 

@@ -3,8 +3,6 @@
 Source: docs/settle/call-files.md, "Times and durations".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal, NamedTuple
 

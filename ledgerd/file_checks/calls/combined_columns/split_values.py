@@ -6,8 +6,6 @@ for a whole column, which is replaced by one in a usual spelling. A cell that do
 Source: docs/settle/call-files.md, "Times and durations".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final

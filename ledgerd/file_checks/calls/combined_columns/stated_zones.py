@@ -3,8 +3,6 @@
 Source: docs/settle/call-files.md, "Times and durations".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple

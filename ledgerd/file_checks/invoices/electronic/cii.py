@@ -1,7 +1,5 @@
 """Reads UN/CEFACT's Cross Industry Invoice, the syntax of Factur-X and ZUGFeRD 2, and one of XRechnung's two."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The parts of an electronic invoice that the check needs, whatever its syntax. BT-n are the terms of EN 16931."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date
 from decimal import Decimal

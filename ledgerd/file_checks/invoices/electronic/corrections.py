@@ -1,7 +1,5 @@
 """Decides which of several electronic documents count: a copy counts once, and a correction replaces its original."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Presents electronic invoices to the check, as ``InvoiceFile`` presents an invoice that was read from tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Parses the XML of an invoice without entities, and reads the values of its elements."""
 
-from __future__ import annotations
-
 import re
 from datetime import date
 from decimal import Decimal

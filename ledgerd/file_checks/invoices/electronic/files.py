@@ -1,7 +1,5 @@
 """Finds an electronic invoice in a file: XML on its own, in a Peppol envelope, or attached to a PDF."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterator

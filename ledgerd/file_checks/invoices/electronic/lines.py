@@ -1,7 +1,5 @@
 """Converts an electronic invoice to the lines that are checked. Only the kind of a line is not stated in the data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import ROUND_HALF_UP, Decimal
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads invoices and credit notes in UBL 2.1, the syntax of Peppol and one of XRechnung's two."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import Final

@@ -9,8 +9,6 @@ phone numbers in them.
 Source: docs/develop/api.md, "Call verification".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

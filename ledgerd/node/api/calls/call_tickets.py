@@ -7,8 +7,6 @@ A call that was recorded had ended before, so it cannot be recorded twice.
 Source: docs/develop/api.md, "Calls to a user's own number".
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import AsyncIterator
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Read the chain".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from heapq import nsmallest

@@ -1,7 +1,5 @@
 """Routes for call verification, routing, number ranges and users' registrations."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from msgspec import Meta

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Call verification".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any, Final

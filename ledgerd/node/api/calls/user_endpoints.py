@@ -5,8 +5,6 @@ Requests are authenticated by the user's signature instead of a token.
 Source: docs/develop/api.md, "Calls to a user's own number".
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ Witnesses are independent servers that confirm with a cosignature that the chain
 Source: C2SP tlog-checkpoint, tlog-cosignature; docs/audit/transparency-log.md, "The chain as a transparency log".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Endpoints for blocks, transactions, records and the node's status; only private fields need a token."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import suppress

@@ -6,8 +6,6 @@ Final blocks are the same on all nodes of a chain, so it may also reconnect to a
 Source: docs/develop/api.md, "Events".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -3,8 +3,6 @@
 Clients need not trust the node: ``ledgerd.audit.light.client`` verifies every answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from aiohttp import web

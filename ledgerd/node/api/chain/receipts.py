@@ -3,8 +3,6 @@
 Source: docs/develop/api.md and docs/spec/protocol.md, "Receipt".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 

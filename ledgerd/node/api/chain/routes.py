@@ -1,7 +1,5 @@
 """Routes for blocks, transactions, records, proofs and the state of the node."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """Streamed responses: live events (Server-Sent Events), exports of the chain, and archive files."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from itertools import count

@@ -7,8 +7,6 @@ Source: C2SP tlog-tiles, tlog-checkpoint, tlog-witness; docs/audit/transparency-
 log".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncIterator

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Wait for finality".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterable

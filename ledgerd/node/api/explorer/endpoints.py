@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Explorer".
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Iterable

@@ -3,8 +3,6 @@
 Source: docs/start/explorer.md, "Security and privacy".
 """
 
-from __future__ import annotations
-
 import importlib.resources
 import re
 from functools import cache

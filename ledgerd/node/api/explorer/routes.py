@@ -1,7 +1,5 @@
 """Routes for the explorer: its files, and the data of its pages."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.base.http.routes import Content, Parameter, Route, file_response, text

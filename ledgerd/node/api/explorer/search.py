@@ -6,8 +6,6 @@ index, so only those of the last minutes are searched.
 Source: docs/develop/api.md, "Explorer".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from datetime import timedelta

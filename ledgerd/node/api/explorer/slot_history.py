@@ -6,8 +6,6 @@ producer was down an hour ago. The counts here are in memory, and begin anew whe
 Source: docs/start/explorer.md, "Understand the figures".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Endpoint for evidence of double signing: ejected and accused members, with the two contradicting messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Governance".
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

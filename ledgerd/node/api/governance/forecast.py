@@ -1,7 +1,5 @@
 """The endpoint that predicts the next election, with or without a change that has not been signed yet."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

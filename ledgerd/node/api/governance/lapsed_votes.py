@@ -5,8 +5,6 @@ Votes on rules are not on the chain until they pass, so a node knows only of tho
 Source: docs/operate/members.md, "See members and votes".
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Routes for members, keys, producers, decisions and evidence."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.audit.chain.month_blocks import MONTH_PATTERN

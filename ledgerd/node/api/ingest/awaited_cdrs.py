@@ -1,7 +1,5 @@
 """Has the agent build the records of Kamailio CDRs whose sender waits for their positions. Nothing is stored here."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -3,8 +3,6 @@
 Source: docs/develop/api.md, "Batches".
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import time

@@ -1,7 +1,5 @@
 """Endpoints that accept records as JSON, CDRs, and signed transactions; all of them need a token."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import partial

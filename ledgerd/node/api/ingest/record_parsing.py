@@ -3,8 +3,6 @@
 Nothing is stored here. Errors name the field, what was expected and what was found.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol, cast
 
 import msgspec

@@ -1,7 +1,5 @@
 """Routes that accept records, CDRs and signed transactions."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from ledgerd.base.http.routes import Binary, Content, Parameter, Route

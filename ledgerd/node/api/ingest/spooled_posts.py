@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "HTTP responses".
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from aiohttp import web

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Questions".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from typing import Final

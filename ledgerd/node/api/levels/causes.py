@@ -6,8 +6,6 @@ therefore has nothing to remove here.
 Source: docs/operate/service-levels.md, "Find the cause of a breach".
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence

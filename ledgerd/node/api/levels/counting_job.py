@@ -10,8 +10,6 @@ Invariants:
 Source: docs/develop/architecture.md, "Service levels".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Source: docs/reference/energy.md, "On a node".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from functools import partial

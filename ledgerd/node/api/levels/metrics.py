@@ -3,8 +3,6 @@
 They are gauges by the calls' own times. With counters, an import, a restart or a new level would look like an incident.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

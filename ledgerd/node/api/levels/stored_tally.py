@@ -4,8 +4,6 @@ One write has the range and every month that changed, so a crash leaves the coun
 has the checksum of each month's. If anything is missing or does not match, the blocks are counted again.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Final

@@ -5,8 +5,6 @@ Only sender and addressee can decrypt a message.
 Source: docs/develop/api.md, "Read the chain".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

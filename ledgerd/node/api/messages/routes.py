@@ -1,7 +1,5 @@
 """Routes for what members have sent to each other or reported on the chain."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.base.http.routes import Parameter, Route

@@ -3,8 +3,6 @@
 Source: docs/operate/pairs.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Sequence

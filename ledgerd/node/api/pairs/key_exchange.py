@@ -10,8 +10,6 @@ Invariants:
 Source: docs/spec/protocol.md, "Pair links".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Metrics of the comparison with each partner, for the calls of the last day."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from typing import Final

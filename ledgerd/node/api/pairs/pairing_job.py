@@ -9,8 +9,6 @@ alike. Its counts stay valid until either member has another record near it.
 Source: docs/operate/pairs.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Sequence

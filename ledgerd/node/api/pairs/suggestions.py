@@ -3,8 +3,6 @@
 They are only suggestions: anyone can claim an address, and the member that serves a number need not be the next hop.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

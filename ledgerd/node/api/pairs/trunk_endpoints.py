@@ -3,8 +3,6 @@
 Source: docs/operate/pairs.md, "Add a trunk".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from functools import partial

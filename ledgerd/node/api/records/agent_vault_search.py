@@ -6,8 +6,6 @@ client can ask a node for the record and its status.
 Source: docs/settle/records.md, "By number or Call-ID".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Call destinations".
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds in the table of records how many calls members have in each minute, and in which transactions they are."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/settle/records.md, "Columns".
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

@@ -6,8 +6,6 @@ time, and then read from their transactions.
 Source: docs/connect/agent.md, "What delivery promises".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 from functools import lru_cache

@@ -6,8 +6,6 @@ fails, the connection is aborted, so that the browser discards the file.
 Source: docs/settle/records.md, "Take records out".
 """
 
-from __future__ import annotations
-
 from typing import BinaryIO, Final
 
 from aiohttp import hdrs, web

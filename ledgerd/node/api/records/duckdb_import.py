@@ -1,7 +1,5 @@
 """Encodes the records of blocks as CSV files, from which DuckDB adds them to its table much faster than one by one."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

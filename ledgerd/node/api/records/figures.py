@@ -6,8 +6,6 @@ cached until the table grows.
 Source: docs/settle/records.md, "Figures".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence

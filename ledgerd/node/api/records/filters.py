@@ -5,8 +5,6 @@ Values are checked here, and passed to DuckDB as parameters.
 Source: docs/settle/records.md, "Filters".
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping

@@ -7,8 +7,6 @@ the blocks, and not from the table of records, which may be turned off or behind
 Source: docs/develop/api.md, "Follow the records".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/settle/records.md, "Take records out".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import lru_cache, partial
 from typing import Final, NamedTuple

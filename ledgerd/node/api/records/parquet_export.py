@@ -5,8 +5,6 @@ A part contains whole blocks. Its metadata names the last one, so that a client 
 Source: docs/settle/records.md, "Take records out".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import takewhile
 from pathlib import Path

@@ -6,8 +6,6 @@ because URLs are written to logs.
 Source: docs/settle/records.md, "By number or Call-ID".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs queries of the table of records in threads of their own, several at a time, each with a time limit."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Source: docs/settle/records.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Final

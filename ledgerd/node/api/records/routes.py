@@ -1,7 +1,5 @@
 """Routes that search, export and total the final records."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from ledger.cdr import AudioBand, Leg, MosKind, QualityMethod, Service

@@ -6,8 +6,6 @@ out, so that no record is shown twice or missed.
 Source: docs/settle/records.md, "Pages".
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Sequence

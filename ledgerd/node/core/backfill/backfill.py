@@ -16,8 +16,6 @@ Invariants:
 Source: docs/spec/protocol.md, "Backfill"; docs/adr/0028.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence

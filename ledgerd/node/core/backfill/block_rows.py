@@ -3,8 +3,6 @@
 Source: docs/spec/protocol.md, "Backfill".
 """
 
-from __future__ import annotations
-
 from ledger.codec import decode, decode_noncanonical, encode
 from ledger.genesis import Genesis
 from ledger.state.duplicates import counted_keys

@@ -7,8 +7,6 @@ archive has all three.
 Source: docs/spec/protocol.md, "Backfill".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

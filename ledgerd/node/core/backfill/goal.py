@@ -5,8 +5,6 @@ The lowest height that the node has, or is fetching, is also in a file of its ow
 Source: docs/operate/history.md, "When a node backfills".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reports how far the backfill of a store is, for the status of a node."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from consensus.held_blocks import read_held_blocks

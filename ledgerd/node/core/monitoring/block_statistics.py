@@ -6,8 +6,6 @@ grid zones and the number of answered calls are only in the records; of a large 
 Source: docs/start/explorer.md, "Understand the figures".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ This runs in threads, in small steps. Of a block with very many records only a s
 Source: docs/start/explorer.md, "Understand the figures".
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

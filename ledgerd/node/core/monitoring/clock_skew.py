@@ -6,8 +6,6 @@ is the task of NTP.
 Source: docs/operate/node.md, "The clock".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median_low
 from typing import Any, Final

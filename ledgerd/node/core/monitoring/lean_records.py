@@ -3,8 +3,6 @@
 Limits of values are not checked again. The party commitment and voice metrics (RFC 3611) stay encoded.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "The node lags".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Final
 

@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "A node does not sign".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, Final

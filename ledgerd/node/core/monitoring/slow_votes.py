@@ -3,8 +3,6 @@
 Source: docs/operate/runbook.md, "Votes are slow".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated

@@ -4,8 +4,6 @@
 other cells of the column. If none does, the deck is refused.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -4,8 +4,6 @@
 for every character. The reader of a deck keeps only the digits of each code, so it must refuse any other cell.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from contextlib import suppress

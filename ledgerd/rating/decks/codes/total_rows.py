@@ -1,7 +1,5 @@
 """Leaves out the rows in which a spreadsheet has added up a deck's columns. The sum of the codes is no prefix."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 

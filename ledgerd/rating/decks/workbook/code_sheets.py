@@ -1,7 +1,5 @@
 """Applies the sheets that say which codes a destination has: a list of all its codes, or the changes to them."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ A deck with one region and the rest of the world gets ``inside``, ``outside`` an
 the region. Any other deck gets lists of callers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Finds the callers that an origin's name stands for. The deck's own definition takes precedence over ours."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Until ``origin_conditions`` replaces it, the condition of such a row is a label:
 While a sheet without codes is read, ``@`` and the key of the row's destination follow.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads further sheets into tables of their own, and collects what the user must know about them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

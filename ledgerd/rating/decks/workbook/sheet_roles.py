@@ -1,7 +1,5 @@
 """Decides what each sheet of a deck is for."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

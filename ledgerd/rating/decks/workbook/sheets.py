@@ -1,7 +1,5 @@
 """Opens the sheets of a deck, and tells what their titles and columns contain."""
 
-from __future__ import annotations
-
 import csv
 import re
 import tempfile

@@ -1,7 +1,5 @@
 """Asks about the sheets of a deck that have codes or prices, but are not used."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Source: docs/settle/rate-decks.md.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

@@ -12,8 +12,6 @@ Functions that write need an open transaction. A damaged block raises the same e
 Source: docs/adr/0057.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 from collections.abc import Iterable, Mapping

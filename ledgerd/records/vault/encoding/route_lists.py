@@ -3,8 +3,6 @@
 Only the post-dial delay differs from call to call. It is in the record itself, and the shared row has -1 in its place.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterable

@@ -12,8 +12,6 @@ A *path* names a leaf below a node: in binary, it is a 1 followed by the choice 
 Source: docs/adr/0057.
 """
 
-from __future__ import annotations
-
 import secrets
 from bisect import bisect_left
 from collections import defaultdict

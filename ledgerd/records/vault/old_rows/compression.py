@@ -8,8 +8,6 @@ is stored without its magic number.
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 from compression import zstd
 from functools import cache
 from importlib.resources import files

@@ -6,8 +6,6 @@ both, one after the other, so they are erased with either party. The encryption 
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

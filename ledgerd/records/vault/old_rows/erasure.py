@@ -9,8 +9,6 @@ rows' remaining fields; erase the keys; erase the encrypted fields and their ind
 Source: docs/operate/privacy.md, "Erase personal data".
 """
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 from collections import Counter

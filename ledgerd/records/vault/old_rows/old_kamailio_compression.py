@@ -15,8 +15,6 @@ Call-ID, tags and addresses are read from the CDR itself, which contains them.
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 from binascii import hexlify
 from typing import Final, get_args
 

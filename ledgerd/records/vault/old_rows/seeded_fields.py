@@ -13,8 +13,6 @@ compressed. That never begins with 00.
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Final, cast
 

@@ -7,8 +7,6 @@ compare the Call-ID itself. A stored record may have no mark.
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from itertools import groupby

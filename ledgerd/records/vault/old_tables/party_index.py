@@ -15,8 +15,6 @@ for each first byte of a key name. A search reads one small row of each span, an
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 from collections.abc import Callable, Iterator, Sequence

@@ -9,8 +9,6 @@ sixteen spans into a run takes a second, so it is done in steps, one with each n
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 from typing import Final

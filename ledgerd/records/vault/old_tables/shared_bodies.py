@@ -7,8 +7,6 @@ the first record's key, which the second then keeps in ``sealed_for``.
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

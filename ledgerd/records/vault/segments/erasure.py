@@ -7,8 +7,6 @@ numbers of records, so it does not identify a person.
 Source: docs/adr/0057.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

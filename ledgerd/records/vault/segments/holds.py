@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "Dispute hold".
 """
 
-from __future__ import annotations
-
 from ledgerd.records.vault.encoding.record_blocks import find_rows
 from ledgerd.records.vault.segments.pieces import SegmentRecord
 from ledgerd.records.vault.segments.reader import Segment, SegmentReader

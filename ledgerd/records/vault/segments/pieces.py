@@ -11,8 +11,6 @@ A search decrypts the marks of all pieces, and only those bodies that have the m
 Source: docs/adr/0057.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterable, Sequence
 from compression import zstd

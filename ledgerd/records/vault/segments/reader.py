@@ -3,8 +3,6 @@
 Source: docs/operate/privacy.md, "The vault".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence

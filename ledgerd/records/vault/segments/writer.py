@@ -6,8 +6,6 @@ one. All of them have the segment's key, so merging neither creates nor destroys
 Source: docs/adr/0057.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

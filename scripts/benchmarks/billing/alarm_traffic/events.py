@@ -5,8 +5,6 @@ careful form prefers middling prices and random durations, Wangiri provokes call
 charges for calls that nobody answered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal, NamedTuple

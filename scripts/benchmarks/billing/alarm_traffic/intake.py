@@ -1,7 +1,5 @@
 """Sends generated calls to a carrier's whole service, in this process and on virtual time, and reads its alarms."""
 
-from __future__ import annotations
-
 import base64
 import json
 import math

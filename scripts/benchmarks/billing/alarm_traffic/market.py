@@ -3,8 +3,6 @@
 Nothing in this package imports the detectors, or knows their thresholds. Times are seconds since the first midnight.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass

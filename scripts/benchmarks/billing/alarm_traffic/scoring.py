@@ -1,7 +1,5 @@
 """Decides when each CDR arrives, and compares the alarms with what really happened."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A carrier with a separate node and agent, which runs settlement commands."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Two carriers with running settlement services, and the CDRs of their calls."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from collections import Counter

@@ -1,7 +1,5 @@
 """Two carriers with their own nodes offer, accept and end an agreement, and their agents get link keys."""
 
-from __future__ import annotations
-
 import json
 import time
 import urllib.request

@@ -1,7 +1,5 @@
 """Two carriers resolve disputes, directly or through an arbiter who sees only the disputed calls."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

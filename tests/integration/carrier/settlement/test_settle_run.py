@@ -1,7 +1,5 @@
 """Two carriers, each with a node and an agent, find their differences seconds after the calls."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator, Sequence

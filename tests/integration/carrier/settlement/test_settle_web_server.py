@@ -1,7 +1,5 @@
 """The server of ``ledgerctl web`` answers only its own page, keeps to its limits, and leaves no files."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The manual's settlement commands lead from two files to a balance that both carriers have signed."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -3,8 +3,6 @@
 A minute costs 1.00, and beta charges alpha for all calls.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import threading

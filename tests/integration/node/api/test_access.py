@@ -1,7 +1,5 @@
 """Who gets an answer from which route: the server against the table in docs/reference/api-roles.md, route by route."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The HTTP API with a real engine: exactly-once submission, reading the chain, and invalid input."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -3,8 +3,6 @@
 The API is served as by ``ledgerd``, because aiohttp's test server cancels the handler when its client leaves.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack

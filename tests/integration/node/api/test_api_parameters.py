@@ -1,7 +1,5 @@
 """Routes accept exactly the parameters that the OpenAPI document lists."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """With a real ``ledgerd`` process, acknowledged records survive SIGKILL and count once."""
 
-from __future__ import annotations
-
 import json
 import random
 import threading

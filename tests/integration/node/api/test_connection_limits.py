@@ -1,7 +1,5 @@
 """A node's ports limit the number of connections and their idle time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import resource

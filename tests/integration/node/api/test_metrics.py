@@ -1,7 +1,5 @@
 """Metrics: each is documented, what is documented is there, and they are named as Prometheus' conventions have it."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

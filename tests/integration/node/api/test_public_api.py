@@ -1,7 +1,5 @@
 """Per-client limits of the public API, with and without a reverse proxy."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack

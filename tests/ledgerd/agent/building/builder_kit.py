@@ -1,7 +1,5 @@
 """Builds records from Kamailio CDRs."""
 
-from __future__ import annotations
-
 from ledger.cdr import DeviceClass, EnergyBoundary, EnergyMethod, Leg, Service
 from ledger.rules.ruleset import RuleSet
 from ledgerd.agent.building.build_results import BuildResult

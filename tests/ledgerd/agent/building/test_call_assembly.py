@@ -1,7 +1,5 @@
 """Documents with the same key become a call with its reports, become dead letters, or keep waiting."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

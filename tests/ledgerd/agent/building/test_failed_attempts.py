@@ -1,7 +1,5 @@
 """A failed attempt never displaces the answered call: from any source, in any order, however often it is sent."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from itertools import permutations

@@ -3,8 +3,6 @@
 The documents come from real platforms, and the timeouts from an agent's configuration.
 """
 
-from __future__ import annotations
-
 import json
 from itertools import permutations
 from pathlib import Path

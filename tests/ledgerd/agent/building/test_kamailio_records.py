@@ -1,7 +1,5 @@
 """The records that the agent builds from Kamailio's CDRs."""
 
-from __future__ import annotations
-
 import json
 from itertools import product
 

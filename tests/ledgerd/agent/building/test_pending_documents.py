@@ -1,7 +1,5 @@
 """Documents that wait for others of their call: what an agent regularly asks of them costs the same, however many."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The agent and its workers reuse calls that the intake has already parsed."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from pathlib import Path

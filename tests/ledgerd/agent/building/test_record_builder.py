@@ -1,7 +1,5 @@
 """What a maker makes: records whose commitment is to the very bytes that the vault keeps."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A call from one partner to another has a record for each of them."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Worker processes build the same records as the agent, and their failures lose or duplicate no call."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

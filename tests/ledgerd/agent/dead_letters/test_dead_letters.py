@@ -1,7 +1,5 @@
 """Dead letters: none is lost, each is there once, and people and the agent may work on them at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Erasure deletes a subject's or month's dead letters, keeps the rest, and reports uncertain ones."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from pathlib import Path

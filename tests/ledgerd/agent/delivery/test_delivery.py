@@ -1,7 +1,5 @@
 """Each spooled call becomes final once, however the nodes fail and whenever the agent is killed."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An agent reports each erasure to the chain once, despite failures, and without delaying records."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What a node's answers mean: what is about a record costs that record, everything else is tried again."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """What an agent says of a node that does not answer."""
 
-from __future__ import annotations
-
 import socket
 
 from ledgerd.agent.delivery.node_client import NodeClient

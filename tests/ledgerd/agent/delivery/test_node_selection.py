@@ -1,7 +1,5 @@
 """Which node is asked when."""
 
-from __future__ import annotations
-
 from ledgerd.agent.delivery.node_selection import RECHECK_DELAY_MS, NodeSelector
 
 A, B = "http://a:8080", "http://b:8080"

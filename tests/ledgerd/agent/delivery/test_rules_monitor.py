@@ -1,7 +1,5 @@
 """Members change the rules: the agent takes up what a node tells of, and makes anew what was made by others."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from datetime import UTC, datetime

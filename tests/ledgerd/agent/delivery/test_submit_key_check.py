@@ -1,7 +1,5 @@
 """An agent that signs with a key that may not says so as soon as it hears from a node."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

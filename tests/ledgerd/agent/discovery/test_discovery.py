@@ -1,7 +1,5 @@
 """Locating a platform's CDRs from its configuration, using the files in docs/ and the platforms' samples."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

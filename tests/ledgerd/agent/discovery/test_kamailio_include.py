@@ -1,7 +1,5 @@
 """``connect`` names what conflicts with ledger.cfg."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``connect`` names what conflicts with the ledger.cfg for OpenSIPS."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

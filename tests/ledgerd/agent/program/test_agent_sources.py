@@ -1,7 +1,5 @@
 """Every kind of source reports its state."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """The agent's options, all of which must be documented."""
 
-from __future__ import annotations
-
 import configparser
 import dataclasses
 import re

@@ -1,7 +1,5 @@
 """An agent scrubs its vault, and remembers the damage across restarts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

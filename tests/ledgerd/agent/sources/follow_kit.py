@@ -1,7 +1,5 @@
 """An agent of which only the following of one file is there, on a clock of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A fed file is stored completely, or the result says how many rows were not, and why."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

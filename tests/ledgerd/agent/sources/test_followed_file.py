@@ -1,7 +1,5 @@
 """Every row of a growing file is read, despite rotation and restarts."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Each row of a growing table is stored once, despite database and agent failures."""
 
-from __future__ import annotations
-
 import random
 import sqlite3
 import tempfile

@@ -1,7 +1,5 @@
 """The options of a port for mirrored SIP traffic."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import ConfigError

@@ -1,7 +1,5 @@
 """Receiving Kamailio's and rtpengine's HEP packets over real sockets, from allowed senders only."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

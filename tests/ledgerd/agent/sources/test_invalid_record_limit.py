@@ -1,7 +1,5 @@
 """Every intake stops early at a flood of invalid rows, says so, and loses nothing."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

@@ -1,7 +1,5 @@
 """CDRs in messages, in every form that a post or a file may have."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

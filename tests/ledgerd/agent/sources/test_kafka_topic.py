@@ -1,7 +1,5 @@
 """An agent commits only the offsets that it has stored, and no message blocks a partition."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -5,8 +5,6 @@ writes, appends whole lines, and opens it anew only after ``evi_flat_rotate``. t
 with a real one.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The senders and packets of RADIUS accounting, without a socket."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Files in watched directories are moved only after they are stored, and problems are reported."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import os

@@ -1,7 +1,5 @@
 """A watched directory, and the spool that its files go to."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

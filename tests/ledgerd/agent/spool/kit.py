@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from ledgerd.base.runtime.spool_files import SpoolPosition
 
 START = SpoolPosition(1, 70, 5)

@@ -1,7 +1,5 @@
 """Writing frames to the spool, and reading them back until one is damaged."""
 
-from __future__ import annotations
-
 from random import Random
 
 from ledgerd.agent.spool.frames import Frame, decode_frames, encode_frames

@@ -1,7 +1,5 @@
 """The spool: what was acknowledged comes out again, in order, whatever happens to process, disk and bytes."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

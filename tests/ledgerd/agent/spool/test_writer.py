@@ -1,7 +1,5 @@
 """Group commit: concurrent writers share one sync, and its failure."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Archives of the audit's chain, in files of four heights, and ways to change them."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from dataclasses import dataclass, replace

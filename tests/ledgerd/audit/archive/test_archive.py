@@ -1,7 +1,5 @@
 """Archive files: written, read back, proven against the genesis alone; and every way in which they may lie."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

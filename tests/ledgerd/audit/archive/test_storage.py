@@ -1,7 +1,5 @@
 """Places for archives: a folder, and a store of fsspec's that can be made to fail."""
 
-from __future__ import annotations
-
 import builtins
 import errno
 import os

@@ -1,7 +1,5 @@
 """Runs the jobs of a parallel audit in this process."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from ledger.codec import decode, decode_noncanonical, encode

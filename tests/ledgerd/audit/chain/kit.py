@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ledger.genesis import Genesis, chain_id_of

@@ -1,7 +1,5 @@
 """Data directories: rows that follow from the blocks, files that were damaged, stores that cannot be opened."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from contextlib import closing

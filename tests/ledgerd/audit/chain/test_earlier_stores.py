@@ -1,7 +1,5 @@
 """What earlier releases stored opens whole, and goes on with this one."""
 
-from __future__ import annotations
-
 import tarfile
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Exports: written and read back, and every way in which the bytes may be wrong."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

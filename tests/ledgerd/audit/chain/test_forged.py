@@ -1,7 +1,5 @@
 """The audit and the light client reject forged variants of a chain with elections, rotations and ejections."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable

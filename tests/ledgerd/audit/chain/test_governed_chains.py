@@ -1,7 +1,5 @@
 """Chains with membership changes, key rotations and lost messages remain verifiable."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """A parallel audit gives the same report as a single job, for valid and tampered chains."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The directory of a node that joined by a snapshot is audited from there on, and nothing in it is believed."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Whatever votes and blocks are lost, what a producer has on disk passes the audit after every slot."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

@@ -1,7 +1,5 @@
 """Threads that read ahead: all results in their order, whoever read."""
 
-from __future__ import annotations
-
 import threading
 from functools import partial
 

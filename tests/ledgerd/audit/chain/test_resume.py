@@ -1,7 +1,5 @@
 """A resumed audit produces the same report as an uninterrupted one."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

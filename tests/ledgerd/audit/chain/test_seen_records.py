@@ -1,7 +1,5 @@
 """The audit's own index is exact, whether its keys are in memory or on disk."""
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A good chain passes; whatever is changed in it is found, at its height and by its field."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from dataclasses import replace

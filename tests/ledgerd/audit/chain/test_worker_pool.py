@@ -1,7 +1,5 @@
 """The auditor's side of its worker processes, with one real worker."""
 
-from __future__ import annotations
-
 import fcntl
 import struct
 import termios

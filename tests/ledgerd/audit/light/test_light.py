@@ -1,7 +1,5 @@
 """The light client follows voting set changes, resumes, crosses gaps, and identifies who forked."""
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Callable

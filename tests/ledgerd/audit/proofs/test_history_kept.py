@@ -1,7 +1,5 @@
 """Cached subtree roots avoid a pass over the chain, and an incorrect one is never used."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Paths into a stored history, and what is read of a final block while a node writes."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Iterator

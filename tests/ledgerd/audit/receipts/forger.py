@@ -1,7 +1,5 @@
 """What a forger of receipts has, and the table of what was tried."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ those of voting sets, finality, the file and private fields are in ``forgeries_f
 Whoever writes another verifier finds the results in ``tests/vectors/receipt_forgeries.json``.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode, b64encode
 from typing import Any

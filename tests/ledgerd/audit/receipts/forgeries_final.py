@@ -1,7 +1,5 @@
 """Forged receipts, the other half: voting sets, final blocks, the file, private fields."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

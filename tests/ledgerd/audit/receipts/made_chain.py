@@ -4,8 +4,6 @@ What a receipt shows of a chain is a handful of structs. Here each is made by it
 transactions, and a history sixteen million blocks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Changes each field of a receipt in turn."""
 
-from __future__ import annotations
-
 import copy
 import json
 from base64 import b64decode, b64encode

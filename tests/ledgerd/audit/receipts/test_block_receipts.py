@@ -1,7 +1,5 @@
 """Receipts made by the block are those made one by one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

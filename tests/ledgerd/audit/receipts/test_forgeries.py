@@ -1,7 +1,5 @@
 """Whoever holds all keys but a quorum's, and any number of good receipts, makes none that a stranger takes."""
 
-from __future__ import annotations
-
 import gc
 import json
 import sys

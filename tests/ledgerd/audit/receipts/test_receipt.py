@@ -1,7 +1,5 @@
 """A receipt is verified with the genesis file alone, and fails if any field is changed."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Private fields in a receipt: whichever are shown are proven, and nothing else can be said in their place."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

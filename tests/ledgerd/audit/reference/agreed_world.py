@@ -1,7 +1,5 @@
 """A chain of version 2 whose members agree with one another and write letters, with linked calls and with streams."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from random import Random
 

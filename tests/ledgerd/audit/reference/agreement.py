@@ -1,7 +1,5 @@
 """Both verifiers on one export: what each says, in a form that can be compared."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -6,8 +6,6 @@ Run ``./scripts/differential --count 20000 --seed 1``. Each mutant depends only 
 Verifying a signature in pure Python takes milliseconds, and mutants are mostly unchanged; see ``remembering``.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -5,8 +5,6 @@ them, some what a block holds, with all that follows from it derived, signed and
 signatures and hashes finds nothing there.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A chain of version 2 whose members claim, grant and take back telephone numbers, while records go on."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.number_entries import CallCapacity, InterconnectionPoint, WarningReason

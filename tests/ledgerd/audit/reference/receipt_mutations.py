@@ -1,7 +1,5 @@
 """Mutants of receipts, drawn from a seed: of their text, their values, what is packed in them, and of whole chains."""
 
-from __future__ import annotations
-
 import copy
 import json
 from base64 import b64decode, b64encode

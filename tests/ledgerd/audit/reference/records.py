@@ -1,7 +1,5 @@
 """Records that break rules, one after the other: for holding two implementations of the rules against each other."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from functools import cache

@@ -1,7 +1,5 @@
 """Both implementations of what members do to the state, transaction by transaction."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.codec import decode

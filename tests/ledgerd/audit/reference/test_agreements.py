@@ -1,7 +1,5 @@
 """Both implementations on members that write letters and agree on anything: one state, or one reason why not."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Both implementations on a chain whose members reach their daily allowance, and on a block that goes beyond it."""
 
-from __future__ import annotations
-
 from ledger.block import BodyItem, body_root
 from ledger.codec import decode, encode
 from ledger.state.agreements import EncryptedMessage, Mailbox

@@ -1,7 +1,5 @@
 """Both verifiers at bounds that chance seldom meets: too many of something, too large, or already done."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 import pytest

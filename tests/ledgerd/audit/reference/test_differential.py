@@ -3,8 +3,6 @@
 For more, run ``./scripts/differential --count 20000``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """The reference verifier on chains with arbitrary valid and invalid governance transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """Both implementations on members that claim, grant and take back numbers: one state, or one reason why not."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

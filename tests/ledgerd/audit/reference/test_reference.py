@@ -1,7 +1,5 @@
 """The reference verifier passes all test vectors, and agrees with the audit on valid and forged chains."""
 
-from __future__ import annotations
-
 import ast
 import json
 import sys

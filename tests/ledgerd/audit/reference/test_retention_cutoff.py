@@ -1,7 +1,5 @@
 """The state's digests of counted records and transactions match every node's index and both verifiers."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

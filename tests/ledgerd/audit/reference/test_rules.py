@@ -1,7 +1,5 @@
 """Both implementations of the rules report the same rule and field for any record."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections import Counter

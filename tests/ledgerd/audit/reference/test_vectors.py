@@ -1,7 +1,5 @@
 """The second implementation against the known answers of ``tests/vectors``."""
 
-from __future__ import annotations
-
 import hmac
 import json
 from copy import deepcopy

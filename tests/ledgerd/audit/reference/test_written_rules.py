@@ -1,7 +1,5 @@
 """Rules that members write: both implementations take the same texts, and find the same of every record."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 from pathlib import Path

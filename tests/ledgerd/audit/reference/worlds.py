@@ -5,8 +5,6 @@ that follows from its contents, seal it, and have it made final by a quorum: suc
 alone, or not at all. Short, since a second implementation in plain Python takes milliseconds for a signature.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

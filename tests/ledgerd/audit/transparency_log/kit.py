@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ledger import merkle

@@ -1,7 +1,5 @@
 """Signed notes: the specification's examples, our own notes, and tampered ones."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

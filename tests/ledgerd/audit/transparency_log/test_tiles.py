@@ -1,7 +1,5 @@
 """History tree tiles have the correct paths, and reproduce the root at any tree size."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

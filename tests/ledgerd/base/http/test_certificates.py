@@ -1,7 +1,5 @@
 """What is wrong with a certificate is said of the file that is at fault, and whose certificate it is."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

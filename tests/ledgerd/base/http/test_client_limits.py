@@ -1,7 +1,5 @@
 """Which client a request comes from, and how much one may ask."""
 
-from __future__ import annotations
-
 import asyncio
 from ipaddress import ip_network
 

@@ -1,7 +1,5 @@
 """An HTTP server in a process that may open few files, as a shell or a container starts it."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import suppress

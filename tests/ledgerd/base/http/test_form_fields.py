@@ -1,7 +1,5 @@
 """Fields of forms, as programs escape them."""
 
-from __future__ import annotations
-
 from urllib.parse import quote, quote_plus
 
 import pytest

@@ -1,7 +1,5 @@
 """Whose requests are let in: a token that was good a moment ago is looked at all the same."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from hashlib import sha256
 

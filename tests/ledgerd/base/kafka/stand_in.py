@@ -1,7 +1,5 @@
 """An in-memory stand-in for aiokafka's consumer, with partitions, groups and injected faults."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping, Sequence

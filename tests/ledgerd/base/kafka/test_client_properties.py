@@ -1,7 +1,5 @@
 """The file with which Kafka's own commands get into a cluster."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

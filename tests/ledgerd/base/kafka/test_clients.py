@@ -1,7 +1,5 @@
 """What surrounds the library: it ends whatever the brokers do, and its errors become words."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Addresses of topics, as operators write them."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import ConfigError

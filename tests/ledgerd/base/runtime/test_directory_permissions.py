@@ -1,7 +1,5 @@
 """Data directories are their owner's alone, whoever makes them; of older ones that are open the log tells."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Iterator

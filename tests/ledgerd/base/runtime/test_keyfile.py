@@ -1,7 +1,5 @@
 """Keys and secrets are on disk, whole, or not at all."""
 
-from __future__ import annotations
-
 import os
 import resource
 from concurrent.futures import ThreadPoolExecutor

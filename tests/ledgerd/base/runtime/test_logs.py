@@ -1,7 +1,5 @@
 """Every line on standard error is one log event, including those from libraries."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """What a node measures of itself: histograms, the disk, the event loop, votes and flags."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Refusals in the log: the reason is there, and nothing that the sender wrote."""
 
-from __future__ import annotations
-
 import pytest
 from structlog.testing import capture_logs
 

@@ -1,7 +1,5 @@
 """What lasts is told once, then at growing distances."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

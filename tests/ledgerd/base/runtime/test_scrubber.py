@@ -1,7 +1,5 @@
 """Everything on the disk is read again and again; what is found is told once, and remembered across restarts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

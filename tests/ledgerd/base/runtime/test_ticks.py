@@ -1,7 +1,5 @@
 """Checks on a common timer behave like tasks of their own."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """Which role of a token includes others: tokens made for an earlier release go on doing what they did."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.base.runtime.keyfile import ROLES, with_included_roles

@@ -1,7 +1,5 @@
 """A program logs at startup if its rules run uncompiled."""
 
-from __future__ import annotations
-
 import pytest
 from structlog.testing import capture_logs
 

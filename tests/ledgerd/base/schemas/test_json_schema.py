@@ -1,7 +1,5 @@
 """The schema generated for a type describes the JSON that is really sent or accepted."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from operator import attrgetter
 from typing import Annotated

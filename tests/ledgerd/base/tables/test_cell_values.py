@@ -1,7 +1,5 @@
 """Cells that a spreadsheet saved, or that were written to keep one away."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Where a row of a table ends, and what stands in its cells, however its quotes are written."""
 
-from __future__ import annotations
-
 from time import process_time
 
 import pytest

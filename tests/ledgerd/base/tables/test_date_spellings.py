@@ -1,7 +1,5 @@
 """Times that routers, databases, programs and spreadsheets write in ways of their own."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo

@@ -1,7 +1,5 @@
 """Dates in every spelling that has one meaning, and in those that have two."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Columns of durations in SQL have the values that the agent reads from the same cells."""
 
-from __future__ import annotations
-
 import duckdb
 import pytest
 

@@ -1,7 +1,5 @@
 """Lengths that say themselves what they are in."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

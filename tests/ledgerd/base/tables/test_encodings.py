@@ -1,7 +1,5 @@
 """Text as it is saved: by what it begins with, and by what is in it."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import EncodingError

@@ -1,7 +1,5 @@
 """Table files in any encoding or archive format become UTF-8 text with one line per row."""
 
-from __future__ import annotations
-
 import gzip
 import zipfile
 from contextlib import nullcontext

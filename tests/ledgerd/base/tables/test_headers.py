@@ -1,7 +1,5 @@
 """The delimiter and header of a table whose column names are unknown."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.base.tables.headers import find_layout

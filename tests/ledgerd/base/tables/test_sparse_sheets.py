@@ -1,7 +1,5 @@
 """Spreadsheets with a stray cell far out are read as if it were not there."""
 
-from __future__ import annotations
-
 import csv
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Columns of times in SQL have the values that the agent reads from the same cells."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 

@@ -1,7 +1,5 @@
 """A few customers, two weeks of their calls, and somebody else's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

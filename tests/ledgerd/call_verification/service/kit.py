@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from ledger.number_entries import NumberRangeEntry
 from ledger.state.state import EMPTY_STATE
 from ledgerd.call_verification.numbering import Numbering

@@ -1,7 +1,5 @@
 """What nodes tell each other of calls: real nodes, over loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

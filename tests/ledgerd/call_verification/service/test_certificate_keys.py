@@ -1,7 +1,5 @@
 """Which keys may sign number certificates."""
 
-from __future__ import annotations
-
 from ledger.genesis import Role
 from ledger.state_entries import KeyEntry, KeyStatus
 from ledgerd.call_verification.service.certificate_keys import CertificateSigningKeys

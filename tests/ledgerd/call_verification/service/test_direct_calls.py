@@ -1,7 +1,5 @@
 """Reports on calls that go straight to a user's phone, and the tickets that outlast a restart."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.call_verification.messages import (

@@ -1,7 +1,5 @@
 """Connections between the processes for calls of two nodes, over loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,7 +1,5 @@
 """Verdicts for ported, shared, roaming, forwarded, withheld and forged caller numbers."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 

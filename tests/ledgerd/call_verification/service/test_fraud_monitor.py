@@ -1,7 +1,5 @@
 """The fraud monitor tracks calls and saves their baselines, and no call waits for the disk."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

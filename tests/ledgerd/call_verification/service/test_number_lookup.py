@@ -1,7 +1,5 @@
 """National numbers are read by the country in which the carrier serves some, or the operator is told."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.number_entries import NumberRangeEntry

@@ -1,7 +1,5 @@
 """Call verification between real call services on a virtual clock, while the caller's carrier is short of CPU time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """After a pause, a node determines whether it has announced all of its proxies' calls."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

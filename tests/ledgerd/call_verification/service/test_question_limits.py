@@ -1,7 +1,5 @@
 """A member cannot list another's numbers, and real calls do not use up its limits."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

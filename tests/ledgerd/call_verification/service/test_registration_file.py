@@ -1,7 +1,5 @@
 """Registrations survive a restart, and nobody else reads the file."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A user's location is queried from the number's carrier, and is disclosed to no other member."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Users are told of calls to their number, and of no others; proxies are told what they refuse."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 The chain applies the real rules of agreements, statements and disputes, and has a block for each transaction.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Converts generated days into two carriers' records, in the order in which they become final."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from decimal import Decimal

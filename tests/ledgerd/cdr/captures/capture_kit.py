@@ -1,7 +1,5 @@
 """Writes SIP and RTP packets to captures, with dpkt's writers, in the forms that networks give them."""
 
-from __future__ import annotations
-
 import io
 import random
 import struct

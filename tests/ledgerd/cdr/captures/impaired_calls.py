@@ -1,7 +1,5 @@
 """Plays known impairments into the RTP of a call, and computes its rating from the script alone, in floating point."""
 
-from __future__ import annotations
-
 import math
 import random
 import struct

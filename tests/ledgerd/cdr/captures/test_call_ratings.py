@@ -1,7 +1,5 @@
 """The MOS of a captured or mirrored call is that of the impairments that were played into it."""
 
-from __future__ import annotations
-
 import random
 import re
 import struct

@@ -1,7 +1,5 @@
 """However calls were transported and captured, their records are the same; whatever is missing is reported."""
 
-from __future__ import annotations
-
 import random
 import struct
 

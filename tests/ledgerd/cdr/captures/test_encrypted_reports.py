@@ -1,7 +1,5 @@
 """RTCP reports that nobody decrypted say nothing about a call's quality."""
 
-from __future__ import annotations
-
 import random
 import struct
 

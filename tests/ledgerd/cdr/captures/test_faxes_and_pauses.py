@@ -1,7 +1,5 @@
 """Fax and announced silence are not dead air, whatever SIP says about them."""
 
-from __future__ import annotations
-
 import random
 import struct
 

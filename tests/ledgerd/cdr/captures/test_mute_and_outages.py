@@ -1,7 +1,5 @@
 """Mute of any length is good, and an outage is bad, however the phones report them."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass

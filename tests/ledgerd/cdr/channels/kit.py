@@ -1,7 +1,5 @@
 """The situations of Asterisk's CDR specification, as its rows if one of the parties is behind a trunk."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from itertools import groupby
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Texts read some at a time: however they come, the documents are those of the whole text."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

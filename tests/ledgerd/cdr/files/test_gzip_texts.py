@@ -1,7 +1,5 @@
 """Texts packed with gzip: the same as others, up to a bound."""
 
-from __future__ import annotations
-
 import gzip
 import io
 

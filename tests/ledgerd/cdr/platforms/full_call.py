@@ -1,7 +1,5 @@
 """A parsed call with a value in every field."""
 
-from __future__ import annotations
-
 from ledger.cdr import AudioBand, Leg, MosKind, Observer, QualityMethod, ReleasedBy, Service
 from ledgerd.cdr.platforms.parsed_calls import ReportStage, SourceCall, SourceQuality, SourceQualityReading
 

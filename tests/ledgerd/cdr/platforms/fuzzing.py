@@ -1,7 +1,5 @@
 """What any adapter may be fed with, and the two ways in which it may end."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from ledger.errors import EncodingError

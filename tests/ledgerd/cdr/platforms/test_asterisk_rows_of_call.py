@@ -1,7 +1,5 @@
 """Asterisk writes a row for each telephone that rang. The rows of the fixture were written by Asterisk 22.10."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Names, payload types and rates of codecs, as phones and gateways write them."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.cdr import AudioBand

@@ -1,7 +1,5 @@
 """Codecs by their many names."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.cdr import AudioBand

@@ -1,7 +1,5 @@
 """Rows of codecs by the names that platforms, vendors and payload types give them."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.models.tables import CODECS

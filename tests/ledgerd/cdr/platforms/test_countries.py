@@ -1,7 +1,5 @@
 """One table of calls as spreadsheets of many countries save it: the calls in it stay the same."""
 
-from __future__ import annotations
-
 import csv
 import io
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """A parsed call survives encoding and decoding unchanged."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Fields by name: the core is strict, and whatever else cannot be read is left out with a note."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

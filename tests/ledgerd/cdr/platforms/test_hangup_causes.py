@@ -1,7 +1,5 @@
 """What causes and responses say of how a call ended."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.cdr import ReleasedBy

@@ -1,7 +1,5 @@
 """Identifiers that tell when their call began."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 

@@ -1,7 +1,5 @@
 """JSON as it stands in files that people have: what is one document there, and what is none."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

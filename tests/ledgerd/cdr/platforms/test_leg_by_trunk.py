@@ -1,7 +1,5 @@
 """If a platform handles both directions, trunk names determine each call's leg."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.cdr import Leg

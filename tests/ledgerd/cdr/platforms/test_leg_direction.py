@@ -1,7 +1,5 @@
 """The direction of a call with a partner is what the platform reports, whichever leg the CDR describes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

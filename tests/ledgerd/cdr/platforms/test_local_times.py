@@ -1,7 +1,5 @@
 """Local times, minutes, midnights, and the hours that clocks change."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 

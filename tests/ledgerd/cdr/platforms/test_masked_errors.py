@@ -1,7 +1,5 @@
 """Whatever field a private value stands in, no error of any adapter quotes it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Replaces each value in SIP proxy and media relay documents with unusual values seen in practice."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

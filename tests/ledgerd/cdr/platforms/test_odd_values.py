@@ -4,8 +4,6 @@ In each platform's samples, one value at a time is replaced with unusual values 
 identify the call must not change.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import re

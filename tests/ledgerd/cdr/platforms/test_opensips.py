@@ -1,7 +1,5 @@
 """The OpenSIPS adapter, on events laid out as the event interface does and on ones that nobody should write."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

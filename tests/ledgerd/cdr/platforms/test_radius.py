@@ -1,7 +1,5 @@
 """RADIUS accounting of each kind of device; times and causes as its documentation writes them."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from pathlib import Path

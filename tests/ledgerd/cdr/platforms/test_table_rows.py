@@ -1,7 +1,5 @@
 """Tables as people have them: the calls in them are the same, whatever a program made of the file."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """Generates the SIP messages of calls whose true records are known, and damages them as a mirror does."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace

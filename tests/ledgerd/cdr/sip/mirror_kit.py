@@ -1,7 +1,5 @@
 """Makes the SIP messages of calls as a proxy mirrors them, each where it was seen."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The record of a mirrored call has the codec of the SDP answer, whichever side made the offer."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.ledgerd.cdr.sip.mirror_kit import CALLED, DESK, PHONE, PROXY, Mirror

@@ -1,7 +1,5 @@
 """Generated calls whose truth is known: each record is correct or marked as uncertain, and every message is counted."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 

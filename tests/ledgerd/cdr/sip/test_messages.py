@@ -1,7 +1,5 @@
 """Parsing messages, and cutting streams into them."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.cdr.sip import framing

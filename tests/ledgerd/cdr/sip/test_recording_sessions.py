@@ -1,7 +1,5 @@
 """A session that copies a call to a recorder (SIPREC) is not a call."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.ledgerd.cdr.sip.mirror_kit import CALLED, DESK, MOBILE, PHONE, PROXY, Mirror

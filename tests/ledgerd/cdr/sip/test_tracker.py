@@ -1,7 +1,5 @@
 """Reconstructing calls from copies of their SIP messages."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 

@@ -1,7 +1,5 @@
 """The shortcuts around ``phonenumbers`` give the library's own results, for every country code and length."""
 
-from __future__ import annotations
-
 from random import Random
 
 import phonenumbers

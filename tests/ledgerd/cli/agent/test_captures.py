@@ -1,7 +1,5 @@
 """A packet capture is read wherever a file of CDRs is: docs/connect/hep.md."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import time

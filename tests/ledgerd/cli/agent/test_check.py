@@ -1,7 +1,5 @@
 """``ledgerctl check``, as used to connect a new platform."""
 
-from __future__ import annotations
-
 import io
 import json
 import sys

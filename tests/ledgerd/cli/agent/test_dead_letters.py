@@ -1,7 +1,5 @@
 """``ledgerctl dead``: what a person mended goes back to the agent, whatever platform it is of."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``ledgerctl map check`` as a person runs it."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

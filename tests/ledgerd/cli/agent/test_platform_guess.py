@@ -1,7 +1,5 @@
 """A file is only taken for a platform's if there is evidence for that."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

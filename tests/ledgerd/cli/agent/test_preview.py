@@ -1,7 +1,5 @@
 """What ``ledgerctl check`` and ``connect`` show in a terminal, and the time zone that ``connect`` writes."""
 
-from __future__ import annotations
-
 import sys
 import time
 import tomllib

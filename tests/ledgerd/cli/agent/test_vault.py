@@ -1,7 +1,5 @@
 """``ledgerctl vault`` on a stopped agent: search, disclosure, erasure and legal holds."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

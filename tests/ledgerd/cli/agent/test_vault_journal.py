@@ -1,7 +1,5 @@
 """Erasure and the journal of mirrored calls in progress."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

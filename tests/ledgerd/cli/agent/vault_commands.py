@@ -1,7 +1,5 @@
 """Runs ``ledgerctl vault`` commands in this process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from typer.testing import CliRunner, Result

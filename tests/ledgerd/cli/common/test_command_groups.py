@@ -1,7 +1,5 @@
 """What ``--help`` says of each command of a group: a whole sentence, wherever it is cut by the width."""
 
-from __future__ import annotations
-
 import pytest
 import typer
 from typer.testing import CliRunner

@@ -1,7 +1,5 @@
 """``today`` and ``yesterday`` stand for dates, in the time zone that applies to the command."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Running a command as root leaves the service able to use its files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """No command overwrites a file that it reads."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every command that asks a node takes the same options for whom to ask and whom to trust."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Errors name an option the way the user gave it."""
 
-from __future__ import annotations
-
 import pytest
 from typer.testing import CliRunner
 

@@ -1,7 +1,5 @@
 """What others wrote steers no terminal, wherever a command prints it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

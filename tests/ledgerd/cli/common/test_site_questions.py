@@ -1,7 +1,5 @@
 """The questions that ``init`` and ``node init`` ask on a terminal."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from types import SimpleNamespace

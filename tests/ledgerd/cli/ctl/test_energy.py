@@ -1,7 +1,5 @@
 """``ledgerctl energy``, the ``[energy]`` table, and what the guide shows of both."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

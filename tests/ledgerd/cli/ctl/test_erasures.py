@@ -1,7 +1,5 @@
 """``ledgerctl erasures`` where there is nothing to show."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

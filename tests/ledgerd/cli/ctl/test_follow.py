@@ -1,7 +1,5 @@
 """``ledgerctl follow``: what it prints and with which status it ends, over sources without a network."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``ledgerctl`` signs governance transactions offline, and nodes accept each command's payload."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

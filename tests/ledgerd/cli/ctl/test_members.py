@@ -1,7 +1,5 @@
 """``ledgerctl producers``: who is seen to vote, not who may."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

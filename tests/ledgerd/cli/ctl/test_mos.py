@@ -1,7 +1,5 @@
 """``ledgerctl mos``: what it prints, what it refuses, and that the guide shows the truth."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """``ledgerctl records --number``: the order in which a member's own calls are shown."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledgerd.cli.ctl.own_calls import sort_records

@@ -1,7 +1,5 @@
 """Listing, expiring and revoking tokens, which are shown only once."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which genesis is trusted where nobody names one: it is said, and no honest node is a liar for it."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """How ``ledgerctl agreement`` shows and saves offers, and which dates it accepts."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """``ledger-settle run`` and ``differences``: rejected input, and how partners' text is printed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

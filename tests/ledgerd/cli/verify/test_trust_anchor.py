@@ -1,7 +1,5 @@
 """``ledger-verify`` gives a verdict only if the genesis comes from the auditor."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

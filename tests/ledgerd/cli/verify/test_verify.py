@@ -1,7 +1,5 @@
 """``ledger-verify`` as a person runs it: targets, verdicts, exit statuses, and no traceback whatever happens."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import json

@@ -1,7 +1,5 @@
 """What is checked of exported files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Who signed the call of a receipt, by the published vectors of calls."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``ledger-verify`` as a light client, with in-memory sources: consistency, comparing nodes and notes."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

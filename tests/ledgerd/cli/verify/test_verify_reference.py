@@ -1,7 +1,5 @@
 """``ledger-verify reference``: the second implementation on everything that the first reads, in the same words."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

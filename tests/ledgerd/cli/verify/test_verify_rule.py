@@ -1,7 +1,5 @@
 """``ledger-verify rule``: shares by member and month, from verified blocks."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from pathlib import Path

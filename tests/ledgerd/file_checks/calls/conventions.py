@@ -5,8 +5,6 @@ The expected amounts come from a model that shares no code with the product. To 
     python -m tests.ledgerd.file_checks.calls.conventions 0 10000
 """
 
-from __future__ import annotations
-
 import csv
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """The same calls, written in many file formats."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

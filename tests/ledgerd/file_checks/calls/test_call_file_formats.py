@@ -1,7 +1,5 @@
 """One day of calls in different export formats is read identically, or raises a question."""
 
-from __future__ import annotations
-
 import gzip
 import zipfile
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The CSV rows that databases and packet captures are exported to."""
 
-from __future__ import annotations
-
 from ledgerd.file_checks.calls.call_file_pricing import rate_calls
 from ledgerd.file_checks.calls.database_calls import COLUMN_NAMES
 from ledgerd.file_checks.verdict.choices import Choices

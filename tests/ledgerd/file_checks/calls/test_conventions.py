@@ -1,7 +1,5 @@
 """Known calls, written in random combinations of conventions, are rated correctly or flagged."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.ledgerd.file_checks.calls.conventions import judge

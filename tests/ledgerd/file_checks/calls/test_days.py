@@ -1,7 +1,5 @@
 """Comparing whole days of two carriers with differing clocks finds the known differences."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

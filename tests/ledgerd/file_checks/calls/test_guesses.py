@@ -1,7 +1,5 @@
 """Reports state which rows of a call file were omitted and what was assumed."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

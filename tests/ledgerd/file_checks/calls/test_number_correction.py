@@ -1,7 +1,5 @@
 """One file resolves the other's missing country codes, counters used as Call-IDs, and dates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

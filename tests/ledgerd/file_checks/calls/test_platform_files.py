@@ -1,7 +1,5 @@
 """A file that the agent reads with a preset or an adapter has the same calls in the file checks."""
 
-from __future__ import annotations
-
 import json
 from zipfile import ZipFile
 

@@ -1,7 +1,5 @@
 """Exports from many platforms are read without options, or with a stated doubt."""
 
-from __future__ import annotations
-
 import zipfile
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta

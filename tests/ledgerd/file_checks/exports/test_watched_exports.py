@@ -1,7 +1,5 @@
 """From ``connect`` to the calls that the agent's watches find in exports."""
 
-from __future__ import annotations
-
 import gzip
 import itertools
 import os

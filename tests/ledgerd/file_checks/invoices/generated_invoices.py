@@ -4,8 +4,6 @@ The amounts are calculated here, independently of the program. Run as a module, 
 ``python -m tests.ledgerd.file_checks.invoices.generated_invoices FIRST LAST``.
 """
 
-from __future__ import annotations
-
 import csv
 import random
 import sys

@@ -1,7 +1,5 @@
 """The billing period and its time zone, as people write them."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

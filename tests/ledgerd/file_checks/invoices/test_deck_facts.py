@@ -1,7 +1,5 @@
 """The rate deck decides which dollar an invoice means, and which of its lines name a destination."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import InputError

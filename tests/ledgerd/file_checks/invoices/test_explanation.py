@@ -1,7 +1,5 @@
 """Whatever an invoice says, the reasons add up to the difference."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from fractions import Fraction
 

@@ -3,8 +3,6 @@
 Each country has ten calls of 93 seconds: 4.65 to Germany and 6.20 to France, and 0.50 each in fees.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.file_checks.invoices.invoice_check import check_invoice

@@ -1,7 +1,5 @@
 """A verdict is firm only if the invoice is for our traffic and agrees with itself; otherwise it names the cause."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Whatever the conventions of deck and invoice, the result is right, or provisional and right with options."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.ledgerd.file_checks.invoices.generated_invoices import judge

@@ -1,7 +1,5 @@
 """A month's invoice in typical layouts, checked against ten calls to each destination."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which amounts and lines of an invoice are for calls, and which are totals or taxes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

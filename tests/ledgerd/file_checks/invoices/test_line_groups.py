@@ -1,7 +1,5 @@
 """Which calls belong to which lines, if a destination has several lines."""
 
-from __future__ import annotations
-
 from datetime import date
 
 import pytest

@@ -1,7 +1,5 @@
 """Layouts in which the obvious reading gives a wrong amount: it must be corrected, or the result be provisional."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.file_checks.invoices.invoice_check import check_invoice

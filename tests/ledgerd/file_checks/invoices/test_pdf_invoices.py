@@ -1,7 +1,5 @@
 """PDF invoices: tables across pages, wrapped cells, printed totals, and files that cannot be read."""
 
-from __future__ import annotations
-
 import pytest
 from fpdf import FPDF
 from PIL import Image

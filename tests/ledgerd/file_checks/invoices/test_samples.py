@@ -1,7 +1,5 @@
 """The invoice check that the manual shows with the sample files prints what is shown there."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Every printed amount of an invoice is counted, or shown to repeat counted lines, or reported."""
 
-from __future__ import annotations
-
 import random
 from decimal import Decimal
 

@@ -4,8 +4,6 @@ The truth is calculated here, independently of the program. Run as a module, it 
 ``python -m tests.ledgerd.file_checks.invoices.whole_invoices FIRST LAST``.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 import re

@@ -1,7 +1,5 @@
 """Guesses are priced, choices are checked, and reconciliations add up."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import ConfigError

@@ -1,7 +1,5 @@
 """Both commands save their choices to a profile, and use them again."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

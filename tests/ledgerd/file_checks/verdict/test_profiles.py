@@ -1,7 +1,5 @@
 """Supplier profiles keep every choice, and reject invalid values."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given

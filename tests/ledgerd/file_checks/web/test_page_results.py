@@ -1,7 +1,5 @@
 """What the page shows and packs agrees with the checks, adds up, and is fit to send to the supplier."""
 
-from __future__ import annotations
-
 import csv
 import io
 import random

@@ -1,7 +1,5 @@
 """The page offers every choice, only valid values, and no option names."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

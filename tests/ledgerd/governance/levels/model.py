@@ -1,7 +1,5 @@
 """Generated records, and what levels must count of them, written without any of the product's rule code."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Posts CDRs with a good or a poor MOS to a node."""
 
-from __future__ import annotations
-
 import time
 import uuid
 

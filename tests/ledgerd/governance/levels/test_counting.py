@@ -1,7 +1,5 @@
 """The generated loop, from a user's words to the counts."""
 
-from __future__ import annotations
-
 import json
 from importlib.resources import files
 from random import Random

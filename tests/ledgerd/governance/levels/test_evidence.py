@@ -1,7 +1,5 @@
 """What each platform's own figures prove, and which ways of not measuring a level catches."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from random import Random

@@ -1,7 +1,5 @@
 """The OpenAPI document and docs/develop/api.md against the code, both ways; and the small things around a request."""
 
-from __future__ import annotations
-
 import re
 from hashlib import sha256
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The carrier's SIP proxy for telephones in browsers, as the operator describes it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Nodes in one process that peer over loopback, for what is said of calls."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 

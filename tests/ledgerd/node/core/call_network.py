@@ -1,7 +1,5 @@
 """The wires of several nodes, on a network and a clock of the test's own: nothing happens by itself."""
 
-from __future__ import annotations
-
 from collections import deque
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """A producer's store and key, for tests of the driver."""
 
-from __future__ import annotations
-
 from msgspec import structs
 
 from ledger.cdr import Service

@@ -1,7 +1,5 @@
 """A chain whose members change their keys."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from ledger.codec import encode

@@ -1,7 +1,5 @@
 """Short transactions are validated in batches, and each gets its own result."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Archive files that hold the only copy of old blocks: damage is found, and mended from what is left and from peers."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass, field

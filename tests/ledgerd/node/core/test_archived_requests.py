@@ -1,7 +1,5 @@
 """A peer gets archived blocks as any others: the event loop never waits for the archive, and the peer never notices."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

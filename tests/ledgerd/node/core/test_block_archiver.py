@@ -1,7 +1,5 @@
 """Old blocks are archived and dropped: the disk gets smaller, nothing final is lost, whatever happens on the way."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Callable, Iterator

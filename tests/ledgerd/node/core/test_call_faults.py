@@ -1,7 +1,5 @@
 """What no fault and no flood may cost those who have no part in it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """Many nodes announce calls to each other while connections and nodes fail and recover."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import combinations

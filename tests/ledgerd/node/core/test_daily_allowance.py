@@ -1,7 +1,5 @@
 """A node counts a member's included, pending and dropped transactions against its daily allowance."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import AllowanceExceeded

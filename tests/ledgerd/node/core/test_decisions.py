@@ -1,7 +1,5 @@
 """Signed decisions are stored, counted by current weight, and submitted by one node when due."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """The driver's guarantees under faults, with an in-memory store."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from dataclasses import replace

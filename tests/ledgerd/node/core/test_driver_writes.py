@@ -1,7 +1,5 @@
 """The driver while its store is slow or fails: what comes in meanwhile, and who is told what."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

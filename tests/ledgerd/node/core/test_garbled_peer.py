@@ -3,8 +3,6 @@
 The nodes use the real gossip, sync and driver, over in-memory links.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass

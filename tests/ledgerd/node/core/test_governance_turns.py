@@ -1,7 +1,5 @@
 """Due governance transactions are retried in each slot, whatever the previous attempt's result."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast

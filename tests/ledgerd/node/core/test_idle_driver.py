@@ -1,7 +1,5 @@
 """A node that skips idle slots makes the same blocks, at the same times, as one that wakes up in every slot."""
 
-from __future__ import annotations
-
 from collections import Counter
 from types import SimpleNamespace
 

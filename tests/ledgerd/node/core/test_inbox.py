@@ -1,7 +1,5 @@
 """Who costs the driver time for nothing is read later; who brings something is not."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

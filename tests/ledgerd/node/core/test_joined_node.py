@@ -1,7 +1,5 @@
 """A node that joined by a snapshot archives, proves and answers for the blocks that it has seen."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Whose node it is, which of its keys it meets peers with, and whom it lets in, as the chain goes on."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.crypto import PrivateKey

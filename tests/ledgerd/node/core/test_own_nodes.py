@@ -1,7 +1,5 @@
 """A carrier with two nodes, each beside a proxy of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A damaged file of transactions is replaced by what peers have; nobody can slip in anything else."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The two ends of a snapshot as they run in nodes, without a network between them."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

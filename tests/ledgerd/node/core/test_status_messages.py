@@ -1,7 +1,5 @@
 """Status messages tell a peer what its key has been seen to sign."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.engine import Engine

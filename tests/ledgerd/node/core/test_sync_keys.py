@@ -3,8 +3,6 @@
 Two nodes use the real gossip, sync and driver, over an in-memory link.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

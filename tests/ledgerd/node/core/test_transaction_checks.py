@@ -1,7 +1,5 @@
 """Large transactions are checked in steps, with the same results."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

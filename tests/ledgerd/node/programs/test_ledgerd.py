@@ -1,7 +1,5 @@
 """What a node makes of the directory that it is given."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How a node supervises a call service in a separate process."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

@@ -1,7 +1,5 @@
 """What new rows take over from damaged ones, and when a node may leave the chain to the others to make them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

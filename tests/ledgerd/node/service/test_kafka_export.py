@@ -1,7 +1,5 @@
 """Final records leave in the order of the chain, and go on where they were after any crash."""
 
-from __future__ import annotations
-
 import json
 import random
 import socket

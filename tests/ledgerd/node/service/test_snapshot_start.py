@@ -1,7 +1,5 @@
 """What a node finds out before it asks anybody for a snapshot."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A node whose rows are made anew says how far it is, and goes back to the old ones where nobody has the chain."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """From a deck as a supplier writes it to the charge of a call: free text, dates, statuses and forms of codes."""
 
-from __future__ import annotations
-
 import pytest
 import xlsxwriter
 

@@ -1,7 +1,5 @@
 """Increments, units, rounding, currencies and unknown columns in rate decks, and the remaining assumptions."""
 
-from __future__ import annotations
-
 import duckdb
 import pytest
 from hypothesis import given

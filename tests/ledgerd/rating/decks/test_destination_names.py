@@ -1,7 +1,5 @@
 """Names of destinations as carriers write them, on invoices and in price lists."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.rating.decks.destination_names import match_destination_names

@@ -1,7 +1,5 @@
 """A further column of rates, and a column that the user names, is applied, asked about or refused."""
 
-from __future__ import annotations
-
 import duckdb
 import pytest
 

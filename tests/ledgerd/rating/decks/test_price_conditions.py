@@ -1,7 +1,5 @@
 """Rate decks with conditions other than the called number, or with their own names and units."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reading carriers' rate decks, and pricing calls with them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import duckdb

@@ -1,7 +1,5 @@
 """A figure in a deck that may change the price of a call is applied or doubted, and others raise no doubt."""
 
-from __future__ import annotations
-
 import duckdb
 import pytest
 import xlsxwriter

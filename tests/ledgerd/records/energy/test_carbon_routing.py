@@ -1,7 +1,5 @@
 """Defaults for energy, places ranked by carbon, and the dispatcher list made from them."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

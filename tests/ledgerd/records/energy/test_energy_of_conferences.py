@@ -1,7 +1,5 @@
 """A mapping's conference columns produce a valid record with its topology and participants."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import astuple
 

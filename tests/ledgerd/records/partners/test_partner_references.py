@@ -1,7 +1,5 @@
 """Calls with partners get a reference that the partner can read; other records are unchanged."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

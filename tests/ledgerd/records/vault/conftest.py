@@ -1,7 +1,5 @@
 """Fixtures that choose how a vault stores its records."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.ledgerd.records.vault.old_rows.kit import store_rows

@@ -1,7 +1,5 @@
 """A vault with the calls of three people."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ledger.commitment import PRIVATE_FIELDS, PrivatePart, check_field, make_private_part, party_commitment

@@ -1,7 +1,5 @@
 """The search of release 1.6, which reads and judges every record. It is the model for the search by piece."""
 
-from __future__ import annotations
-
 from ledger.errors import StoreDamaged
 from ledgerd.cdr.mentions import Mention, MentionFinder
 from ledgerd.records.vault.encoding.record_blocks import RecordRow, rows_after

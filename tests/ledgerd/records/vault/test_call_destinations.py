@@ -1,7 +1,5 @@
 """Where calls went, as an agent tells it: by prefix and tokens, and never by the whole number."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

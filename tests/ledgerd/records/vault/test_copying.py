@@ -1,7 +1,5 @@
 """A copy of a vault is consistent, even while records are being added."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Erasure removes the subject, and keeps other and disputed records provable, despite a crash at any point."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shutil

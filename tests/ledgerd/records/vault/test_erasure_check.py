@@ -1,7 +1,5 @@
 """Verifying that erased data is gone, including from restored copies and backups."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

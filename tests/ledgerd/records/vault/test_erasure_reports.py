@@ -1,7 +1,5 @@
 """Each erasure is reported to the chain once, with nothing that identifies a person."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from hashlib import sha256
 from pathlib import Path

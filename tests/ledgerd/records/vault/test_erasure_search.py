@@ -1,7 +1,5 @@
 """The search by piece reports what a search of each record does, whatever has happened to the vault."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from random import Random

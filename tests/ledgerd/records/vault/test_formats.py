@@ -1,7 +1,5 @@
 """Vaults of older formats: everything in them is there when this release opens them, whatever interrupts that."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """The index on disk finds what a dict would, with bounded work and memory, whatever happens to its files."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

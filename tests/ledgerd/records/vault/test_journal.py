@@ -1,7 +1,5 @@
 """Commits are atomic in both journal modes: that for a backlog and that for single calls."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 

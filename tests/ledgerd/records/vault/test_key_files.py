@@ -1,7 +1,5 @@
 """Key files: each subject keeps its key, whatever is cached, indexed, erased or damaged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The lines of key files: read many at a time as one by one, whatever was erased."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Lookups by record key find every stored record, after any replacement, rollback or restore."""
 
-from __future__ import annotations
-
 import shutil
 from hashlib import sha256
 

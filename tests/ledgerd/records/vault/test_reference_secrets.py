@@ -1,7 +1,5 @@
 """Secrets of links on disk: for their owner alone, and gone for good once days are forgotten."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """How long a month is kept: some time after its end, until its bill stands, or both."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The vault stores private fields only in encrypted form, and survives damage and SIGKILL."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A full vault check finds unreadable records before anyone requests them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

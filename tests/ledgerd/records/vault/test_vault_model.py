@@ -3,8 +3,6 @@
 A kill is simulated by copying the vault's files at that moment, and continuing with the copy.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Before an erasure, this finds all records of a number. Afterwards it finds only those of numbers that were not erased.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random

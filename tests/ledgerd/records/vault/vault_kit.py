@@ -1,7 +1,5 @@
 """Entries for a vault."""
 
-from __future__ import annotations
-
 from ledger.commitment import PrivatePart, make_private_part
 from ledgerd.records.vault.vault import Vault, VaultEntry
 

@@ -1,7 +1,5 @@
 """What holds for every configuration option: wrong types are refused, and secret files are checked."""
 
-from __future__ import annotations
-
 import datetime as dt
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Addresses and networks in options, as an operator writes them."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import ConfigError

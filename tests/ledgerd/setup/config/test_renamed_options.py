@@ -1,7 +1,5 @@
 """Former names of options are refused with their present ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """How long a node keeps blocks, as operators write it; and where older ones go."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

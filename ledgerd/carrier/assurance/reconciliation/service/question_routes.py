@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "The API".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Final

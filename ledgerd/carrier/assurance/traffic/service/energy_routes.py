@@ -3,8 +3,6 @@
 Source: docs/reference/energy.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

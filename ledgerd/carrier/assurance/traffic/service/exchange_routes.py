@@ -1,7 +1,5 @@
 """The routes that list, enter and import exchange rates."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from datetime import date, timedelta

@@ -1,7 +1,5 @@
 """Finds the attempts to or from a number in the vaults of all chains."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial

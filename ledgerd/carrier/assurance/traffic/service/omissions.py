@@ -1,7 +1,5 @@
 """Names the calls that the views of the traffic leave out."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Adds to listed calls the quality in their records, which shows the cause of a MOS. Legs have only the MOS."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache

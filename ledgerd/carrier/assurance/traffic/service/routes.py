@@ -3,8 +3,6 @@
 Source: docs/settle/traffic.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -1,7 +1,5 @@
 """Runs the queries of the Traffic page and the alarms on the legs of the service's chains, and keeps their sums."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Hashable

@@ -1,7 +1,5 @@
 """Replaces the Call-IDs of waiting charges with tags, which tell apart recorded calls with the same times."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -30,8 +30,6 @@ tests/ledgerd/carrier/backoffice/imports/checks/test_charge_comparison.py.
 Source: docs/connect/import.md, "The switch's own charges".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ Each call is found in the accounts by its times and its tag, and priced by the d
 Source: docs/connect/import.md, "The switch's own charges".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress

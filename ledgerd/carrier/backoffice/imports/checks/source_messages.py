@@ -1,7 +1,5 @@
 """What the preview of an import says about a file's source: its columns, its profile, and its own charges."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 import msgspec

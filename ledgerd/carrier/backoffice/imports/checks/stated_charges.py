@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "The switch's own charges".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Files that were not read".
 """
 
-from __future__ import annotations
-
 import os
 import re
 import zlib

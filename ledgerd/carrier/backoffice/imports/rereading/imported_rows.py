@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Import a file again".
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Import a file again".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 

@@ -3,8 +3,6 @@
 Source: docs/start/join.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import suppress

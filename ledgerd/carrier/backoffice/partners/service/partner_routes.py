@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

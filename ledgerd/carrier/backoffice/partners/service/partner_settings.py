@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md, "Correct the set-up".
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import suppress

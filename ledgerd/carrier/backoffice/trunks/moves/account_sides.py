@@ -17,8 +17,6 @@ If an account cannot be searched, ``is_complete`` is false, and the absence of a
 Source: docs/settle/balances.md, "Correct your trunks".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cache

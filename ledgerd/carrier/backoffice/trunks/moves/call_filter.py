@@ -10,8 +10,6 @@ different tech prefixes, because a CDR may have its called number in several spe
 Source: docs/operate/trunks.md, "Which calls are compared".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from functools import cache, lru_cache

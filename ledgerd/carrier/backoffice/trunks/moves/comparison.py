@@ -33,8 +33,6 @@ Tests: tests/integration/legs/test_new_trunks.py and tests/integration/legs/test
 Source: docs/operate/trunks.md, "Which calls are compared".
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter, defaultdict

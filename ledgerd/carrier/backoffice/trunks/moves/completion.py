@@ -6,8 +6,6 @@ stays open until the legs of own accounts have its corrections, so that readers 
 Source: docs/settle/balances.md, "Correct your trunks".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence

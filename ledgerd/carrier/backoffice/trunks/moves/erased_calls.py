@@ -5,8 +5,6 @@ Only the name of its trunk is known, so it counts as changed if any call on that
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 

@@ -19,8 +19,6 @@ with A and C in ``sent`` and B in ``waits_for``, so only B gets a new record.
 Source: docs/settle/balances.md, "Correct your trunks".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

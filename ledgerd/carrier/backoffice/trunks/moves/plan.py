@@ -6,8 +6,6 @@ side passes to B. B has a record already, which turns round, and the side that i
 Source: docs/settle/balances.md, "Correct your trunks".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Final, NamedTuple

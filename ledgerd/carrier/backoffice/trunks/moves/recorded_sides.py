@@ -1,7 +1,5 @@
 """Reads the answered records in the accounts, and their CDRs, for the comparison with the present trunks."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence

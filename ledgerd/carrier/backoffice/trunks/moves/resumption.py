@@ -3,8 +3,6 @@
 Source: docs/adr/0068.
 """
 
-from __future__ import annotations
-
 from ledger.errors import ConfigError, LedgerError
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms

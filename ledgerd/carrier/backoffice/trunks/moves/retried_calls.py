@@ -3,8 +3,6 @@
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ledger.util.time_units import DAY_MS

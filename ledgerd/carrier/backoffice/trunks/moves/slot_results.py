@@ -6,8 +6,6 @@ one that is damaged, and its slot is compared again. The rows have only sums, an
 Source: docs/operate/trunks.md, "Which calls are compared".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple

@@ -33,8 +33,6 @@ The changes and the results are stored in the router's vault. A crash loses only
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import defaultdict

@@ -6,8 +6,6 @@ unless they are still held.
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property

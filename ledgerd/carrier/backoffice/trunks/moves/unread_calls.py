@@ -6,8 +6,6 @@ too, their number is unknown.
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from ledger.util.time_units import DAY_MS

@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md and docs/settle/balances.md, "The PDF".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime

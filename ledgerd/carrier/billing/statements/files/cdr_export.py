@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md, "CDRs with numbers".
 """
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io

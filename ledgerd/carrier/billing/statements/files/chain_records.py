@@ -1,7 +1,5 @@
 """Reads the transactions that hold a statement's records from a node."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 

@@ -31,8 +31,6 @@ test_lines_by_destination.py and test_open_periods.py beside it.
 Source: docs/operate/settlement-service.md, "In the browser".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal

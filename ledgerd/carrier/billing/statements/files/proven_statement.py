@@ -3,8 +3,6 @@
 Source: docs/spec/statement-file.md.
 """
 
-from __future__ import annotations
-
 import textwrap
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Finds the records of a statement by their leaves, in a temporary database, because time stamps have only those."""
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "Review a statement".
 """
 
-from __future__ import annotations
-
 import csv
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

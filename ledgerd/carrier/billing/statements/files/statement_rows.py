@@ -1,7 +1,5 @@
 """The lines, gaps and signatures of a statement as rows, so that the PDF, the workbook and the export agree."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import ROUND_HALF_UP, Decimal
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md, "Time stamps".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter
 from collections.abc import Mapping

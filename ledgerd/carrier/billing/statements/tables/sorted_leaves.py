@@ -3,8 +3,6 @@
 Leaves are hashes, so their first byte divides them evenly into 256 parts, which are sorted one at a time.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator

@@ -33,8 +33,6 @@ Tests: tests/ledgerd/carrier/billing/statements/tables/test_closed_files.py comp
 Source: docs/spec/statement-file.md.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 from collections import Counter

@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md, "The PDF".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

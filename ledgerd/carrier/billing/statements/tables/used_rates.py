@@ -30,8 +30,6 @@ tests/integration/carrier/billing/statements/test_signed_statements.py.
 Source: docs/spec/statement-file.md, "Amounts".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass

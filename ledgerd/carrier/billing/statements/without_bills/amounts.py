@@ -1,7 +1,5 @@
 """Chooses the fees and the amount to pay of a statement without a bill. Its documents must not change."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Collection, Sequence

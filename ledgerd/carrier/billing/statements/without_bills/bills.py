@@ -1,7 +1,5 @@
 """Computes the bills of closings that have none, with the amounts that their PDFs have."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 

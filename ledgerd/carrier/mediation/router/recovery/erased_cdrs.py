@@ -5,8 +5,6 @@ An erasure leaves the router's fingerprints as they are, so this keeps nothing t
 Source: docs/operate/runbook.md, "A file is damaged".
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final
 

@@ -5,8 +5,6 @@ These are the calls without any partner, and those on chains with partners, whic
 Source: docs/operate/trunks.md, "Correct earlier calls".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -11,8 +11,6 @@ file with a higher one shows that the vault has lost changes, and is put back at
 Source: docs/operate/runbook.md, "A file is damaged".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 from threading import Lock

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Missing files".
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections import Counter, defaultdict

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Missing record numbers".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ Hours and days are counted from 1970, in UTC.
 Source: docs/settle/closing.md, "The calls have stopped".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import groupby, pairwise
 from statistics import median_high

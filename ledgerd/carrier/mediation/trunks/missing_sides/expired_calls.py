@@ -5,8 +5,6 @@ A call is forgotten once a CDR of it arrives again, and never because of its age
 Source: docs/operate/trunks.md, "Calls that need a decision".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from typing import Final, NamedTuple

@@ -9,8 +9,6 @@ other pairs too, as when a call passes two switches.
 Source: docs/operate/trunks.md, "Calls with only one side".
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence

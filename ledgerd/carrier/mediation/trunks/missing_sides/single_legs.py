@@ -7,8 +7,6 @@ The legs on the carrier's own trunks count alike, so that they hide no lost CDR.
 Source: docs/operate/trunks.md, "Calls with only one side".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

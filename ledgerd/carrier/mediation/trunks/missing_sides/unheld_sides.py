@@ -5,8 +5,6 @@ The task ends when the CDR is sent again and has both sides, or when such calls 
 Source: docs/operate/trunks.md, "Calls with only one side".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Final, NamedTuple

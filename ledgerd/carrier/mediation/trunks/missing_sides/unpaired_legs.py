@@ -7,8 +7,6 @@ one the next.
 Source: docs/operate/trunks.md, "Calls with only one side".
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final, NamedTuple
 

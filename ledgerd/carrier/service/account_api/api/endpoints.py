@@ -3,8 +3,6 @@
 Source: docs/operate/settlement-service.md, "In the browser"; docs/develop/api.md, "Read the chain".
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import io

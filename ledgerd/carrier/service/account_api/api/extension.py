@@ -1,7 +1,5 @@
 """The routes under ``/v1/settlement`` as a node takes them, with the released names of their schemas."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledgerd.carrier.billing.sums.billing_totals import Balance

@@ -1,7 +1,5 @@
 """Routes for settlement with partners."""
 
-from __future__ import annotations
-
 from typing import Any, Final, Literal
 
 from ledgerd.base.http.routes import Content, Handler, Parameter, Route, between, file_response, text

@@ -3,8 +3,6 @@
 Source: docs/settle/own-statements.md, "Erased numbers".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import nullcontext
 from functools import partial

@@ -7,8 +7,6 @@ the SHA-256 of each file and is authenticated as a whole, so a restart need not 
 Source: docs/settle/records.md, "The table".
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

@@ -3,8 +3,6 @@
 So no query waits for another, or takes the memory that another needs.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 import threading

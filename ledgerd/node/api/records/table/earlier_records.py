@@ -6,8 +6,6 @@ closed partition at the front, so old records appear as their blocks arrive, and
 Source: docs/settle/records.md, "The table".
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from consensus.held_blocks import read_held_blocks

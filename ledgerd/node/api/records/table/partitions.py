@@ -6,8 +6,6 @@ chain alone determines the partitions, and a late record never changes a closed 
 Source: docs/settle/records.md, "Partitions".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ It contains nothing that the chain lacks, so it may be deleted. After a crash, i
 Source: docs/settle/records.md, "The table"; docs/adr/0048.
 """
 
-from __future__ import annotations
-
 import math
 import shutil
 import sqlite3

@@ -5,8 +5,6 @@ The rest of a reference is random, and would be three quarters of the table. No 
 Source: docs/settle/records.md, "The table".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import groupby
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """The table of records at one moment: its files and its progress. All values are immutable."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ The files of sums cover the records up to ``Progress.summed_height``; queries re
 Source: docs/settle/records.md, "Figures".
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/settle/records.md, "The table".
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """Two nodes with call verification, connected in this process."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Two carriers' proxies announce and verify calls over HTTP, with no delay between their nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Number ranges: assigning them with ``ledgerctl numbers``, and reading them from the API."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

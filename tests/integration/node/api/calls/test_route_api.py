@@ -1,7 +1,5 @@
 """Where to send a call: ``/v1/route`` ranks a carrier's points of interconnection by carbon and by voice quality."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Any
 

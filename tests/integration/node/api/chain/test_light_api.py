@@ -1,7 +1,5 @@
 """The routes for light clients match their schemas, and suffice to follow a whole chain."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """The transparency log over real sockets: checkpoints, tiles and a conforming witness."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

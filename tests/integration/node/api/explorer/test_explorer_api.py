@@ -1,7 +1,5 @@
 """The explorer's routes: statistics, blocks with member names, search and static files."""
 
-from __future__ import annotations
-
 import math
 import re
 from itertools import islice

@@ -1,7 +1,5 @@
 """The explorer's figures of a real ``ledgerd`` process, over its end and next start."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A node whose two members both govern, and their commands."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

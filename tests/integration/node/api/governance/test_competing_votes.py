@@ -1,7 +1,5 @@
 """Several changes in one vote, votes that lapse, and admissions that are compared with a member file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

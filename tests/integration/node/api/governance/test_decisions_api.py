@@ -1,7 +1,5 @@
 """Decisions through the API and ``ledgerctl upgrade``: propose, try, show and withdraw."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Evidence in each state, as the API returns it and ``ledgerctl evidence`` verifies it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The causes of a breach and the private export, from posted CDRs on a plain node without trunks."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

@@ -1,7 +1,5 @@
 """A node's energy report, and levels on carbon, from posted CDRs."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

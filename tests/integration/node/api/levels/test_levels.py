@@ -1,7 +1,5 @@
 """Service levels from the vote to the report, on a node whose clock the tests move."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

@@ -1,7 +1,5 @@
 """Erasure receipts in the API and in ``ledgerctl erasures``."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

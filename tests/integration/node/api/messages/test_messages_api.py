@@ -1,7 +1,5 @@
 """The API's lists of encrypted messages and dispute steps."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Real nodes whose members add trunks, post CDRs, and compare them."""
 
-from __future__ import annotations
-
 import re
 
 from harness.interconnect_calls import NETWORKS, address_of, media_fields

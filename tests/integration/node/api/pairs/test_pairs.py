@@ -1,7 +1,5 @@
 """Members of a real cluster add trunks and compare their calls, beside a node of the last release."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Searching a running agent by number or Call-ID returns calls with their state on the chain."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What final records add up to, and the same records as one file, over a real socket beside plain sums."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import io

@@ -1,7 +1,5 @@
 """Searching a node's vault by number or Call-ID, which requires the ``private`` role."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Final records found by filters, over a real socket, beside a plain twin that looks at every record."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime
 from itertools import islice

@@ -1,7 +1,5 @@
 """With Debian's logrotate in its usual modes, each row of a followed file arrives once, or a gap is reported."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import re

@@ -4,8 +4,6 @@ Customers are offices, households and diallers in several time zones, and some j
 varies by day and by hour, and so do the ASR and MOS of routes. Day 0 is a Saturday, and day 18 a holiday.
 """
 
-from __future__ import annotations
-
 import csv
 import math
 import tempfile

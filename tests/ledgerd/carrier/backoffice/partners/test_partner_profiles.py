@@ -1,7 +1,5 @@
 """A partner's profile keeps the answers about its files."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import ConfigError

@@ -1,7 +1,5 @@
 """Alerts where calls differ by more than a limit, and the metrics of ``ledger-settle run``."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -1,7 +1,5 @@
 """Periodic tasks go on after a failure."""
 
-from __future__ import annotations
-
 import threading
 
 from structlog.testing import capture_logs

@@ -1,7 +1,5 @@
 """Alerts at a server that takes what each chat service documents, and shows it as that service does."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

@@ -1,7 +1,5 @@
 """Follows calls into the columns of the start page and the journal, and compares them with sums made by hand."""
 
-from __future__ import annotations
-
 import csv
 import io
 import random

@@ -1,7 +1,5 @@
 """Comments may contain references, dates and amounts, but no telephone numbers."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Statement totals, inclusion proofs for calls, and comparing two carriers' statements."""
 
-from __future__ import annotations
-
 import hmac
 import random
 from hashlib import sha256

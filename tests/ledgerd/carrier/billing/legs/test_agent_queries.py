@@ -1,7 +1,5 @@
 """The numbers of one carrier's calls may be in the vaults of several agents."""
 
-from __future__ import annotations
-
 from copy import copy
 from unittest.mock import Mock
 

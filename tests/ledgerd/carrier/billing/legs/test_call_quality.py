@@ -1,7 +1,5 @@
 """Voice quality by partner, from the carrier's own records alone."""
 
-from __future__ import annotations
-
 from ledger.cdr import Leg
 from ledgerd.carrier.billing.legs.call_quality import CallQuality, DayQuality, read_call_quality
 from ledgerd.carrier.billing.legs.partner_records import mos_of

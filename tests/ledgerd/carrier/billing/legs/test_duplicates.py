@@ -1,7 +1,5 @@
 """A duplicate is found whenever it arrives, and whatever has happened to the file with the keys."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A member finds its own and its partners' records of their shared calls in a block."""
 
-from __future__ import annotations
-
 from itertools import islice
 from random import Random
 

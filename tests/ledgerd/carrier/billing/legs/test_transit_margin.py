@@ -1,7 +1,5 @@
 """The transit margin across chains accounts for the calls that it excludes."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from decimal import Decimal
 from pathlib import Path

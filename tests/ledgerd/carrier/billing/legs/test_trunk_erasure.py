@@ -1,7 +1,5 @@
 """A trunk that is named after a person is erased from the settlement database's file."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 from pathlib import Path

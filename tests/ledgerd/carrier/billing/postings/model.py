@@ -3,8 +3,6 @@
 Carriers are 0 and 1. Amounts are in 10^-4 of the currency, and positive if carrier 1 owes them to carrier 0.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from fractions import Fraction
 

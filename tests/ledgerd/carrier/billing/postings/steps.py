@@ -1,7 +1,5 @@
 """The steps that an analyst takes, for tests with two carriers in memory."""
 
-from __future__ import annotations
-
 import csv
 from decimal import Decimal
 from io import StringIO

@@ -1,7 +1,5 @@
 """Corrections, notes, billing terms and the passing of time, between two carriers. A minute costs 1.00."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

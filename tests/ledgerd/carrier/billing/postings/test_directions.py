@@ -4,8 +4,6 @@ As with ``ledgerd serve``, every record has the same leg, and only the trunks sh
 0.01.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from functools import partial

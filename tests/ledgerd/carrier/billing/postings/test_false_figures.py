@@ -1,7 +1,5 @@
 """Figures that only the partner vouches for never change the amount without a warning. A minute costs 1.00."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

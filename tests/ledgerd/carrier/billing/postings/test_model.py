@@ -3,8 +3,6 @@
 For a long run, set LEDGERD_SEQUENCES to the number of sequences; they are then drawn at random.
 """
 
-from __future__ import annotations
-
 import os
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Before signing, a carrier sees what its own records give, and everything that makes the statement differ from it."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from random import Random
 

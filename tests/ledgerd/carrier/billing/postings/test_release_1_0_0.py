@@ -10,8 +10,6 @@ balances that it printed. A minute costs 1.00, and beta charges for all calls.
     2027-01-31  alpha has sent its statement, with a call of 30.00 that began after midnight by beta's clock
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 from base64 import b64decode

@@ -3,8 +3,6 @@
 Both are told each step after the model has taken it. A refusal is returned as None or False.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory

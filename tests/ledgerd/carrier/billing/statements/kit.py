@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from ledgerd.carrier.billing.formats.balance import statement_lines, statement_payments
 from ledgerd.carrier.billing.formats.statement import Charge, Credit, Statement, StatementPeriod
 from ledgerd.carrier.billing.formats.sum_tree import SumNode

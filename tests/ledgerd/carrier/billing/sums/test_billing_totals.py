@@ -1,7 +1,5 @@
 """The amounts owed for a period, computed from the settlement database."""
 
-from __future__ import annotations
-
 import json
 from datetime import date
 from decimal import Decimal

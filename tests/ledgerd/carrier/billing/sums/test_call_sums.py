@@ -1,7 +1,5 @@
 """The books are the same whichever days are closed, and a closed day's calls are not read."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A statement from stored days equals one that is computed from all its calls, and hashes only what has changed."""
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Why two carriers' balances differ: the reasons add up to the difference, to the cent."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from decimal import Decimal
 

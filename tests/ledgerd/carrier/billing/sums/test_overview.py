@@ -1,7 +1,5 @@
 """The analyst's overview, computed from the settlement database."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import duckdb

@@ -1,7 +1,5 @@
 """Selecting the terms that apply to calls, and the messages when they are unavailable."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """The service prices a call exactly as the comparison of files does."""
 
-from __future__ import annotations
-
 import random
 
 import duckdb

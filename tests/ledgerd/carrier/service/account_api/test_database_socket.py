@@ -1,7 +1,5 @@
 """Requests to the socket of ``ledger-settle run``."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 from pathlib import Path

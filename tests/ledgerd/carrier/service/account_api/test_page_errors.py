@@ -1,7 +1,5 @@
 """Errors reach the API with request fields instead of options, and without commands."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

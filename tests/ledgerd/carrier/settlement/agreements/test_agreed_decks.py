@@ -3,8 +3,6 @@
 For a long run, set LEDGERD_SEQUENCES to the number of decks.
 """
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime
 from decimal import Decimal

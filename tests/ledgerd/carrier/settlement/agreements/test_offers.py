@@ -1,7 +1,5 @@
 """Offers between two carriers on a chain in memory: what each of them sees, and which offers can be accepted."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from hashlib import sha256

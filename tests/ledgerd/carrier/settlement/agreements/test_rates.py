@@ -1,7 +1,5 @@
 """A rate notice from a file to the statement, with two carriers' real clients and services."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """One service asks the other to delete past link keys, which it does once those days are settled."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Both carriers independently find their differences as a day's records become final."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The service pairs records as the comparison of files does, however they are divided into steps."""
 
-from __future__ import annotations
-
 import random
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Either carrier can prove that a statement includes a call, also for a month or a one-sided call."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A dispute in its successive states, and a client that returns it."""
 
-from __future__ import annotations
-
 import time
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Deriving a dispute's outcome from the chain and its messages, including invalid messages."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

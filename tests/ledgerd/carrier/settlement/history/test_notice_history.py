@@ -1,7 +1,5 @@
 """Which rate notices in two carriers' messages count, and what they would have cost."""
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import replace
 from decimal import Decimal

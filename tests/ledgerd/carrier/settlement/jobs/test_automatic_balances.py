@@ -1,7 +1,5 @@
 """Two services agree on balances automatically."""
 
-from __future__ import annotations
-
 import pytest
 from structlog.testing import capture_logs
 

@@ -1,7 +1,5 @@
 """Prices of calls that a partner did not record are sent once, in batches."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import cast
 

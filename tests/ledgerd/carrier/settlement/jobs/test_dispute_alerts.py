@@ -1,7 +1,5 @@
 """Which disputes await our response, and when alerts are sent for them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Blocks without transactions cost the settlement service one statement, and hide nothing from it."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from ledger.crypto import PrivateKey
 from ledger.state.agreements import Offer
 from ledger.state.decision import KeySignature

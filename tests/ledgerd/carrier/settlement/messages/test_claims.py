@@ -1,7 +1,5 @@
 """Dispute claims: their format, the calls they select, and their effect on either carrier's statement."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Terms have one digest, and only the two carriers or a holder of its key can read a message."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 

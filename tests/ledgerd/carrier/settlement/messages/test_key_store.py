@@ -1,7 +1,5 @@
 """Both carriers derive the same settlement secret, and then delete the keys it was derived from."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Rate notices, checked against a model that prices single calls."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """What a member signs when it sends an offer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast

@@ -3,8 +3,6 @@
 For a long run, set LEDGERD_WEEKS to a range of seeds, such as 1-50.
 """
 
-from __future__ import annotations
-
 import csv
 import os
 from dataclasses import dataclass

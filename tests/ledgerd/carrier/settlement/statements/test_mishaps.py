@@ -1,7 +1,5 @@
 """Ordinary mishaps after which release 1.0.0 let both carriers sign a wrong amount. A minute costs 1.00."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.errors import LedgerError

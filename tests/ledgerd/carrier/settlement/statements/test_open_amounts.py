@@ -1,7 +1,5 @@
 """What a carrier is told about open periods, claims and offers with a partner on a chain. A minute costs 1.00."""
 
-from __future__ import annotations
-
 from collections import Counter
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """What ``ledgerctl adopt`` makes of each option, and what it leaves behind if it fails."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Merging two vaults keeps every record, position and erasure."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

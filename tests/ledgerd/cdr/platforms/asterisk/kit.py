@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ledgerd.cdr.platforms.asterisk.adapter import make_asterisk

@@ -1,7 +1,5 @@
 """The Asterisk adapters, with rows and objects in its modules' formats and with malformed ones."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """The CUCM adapters, with files rebuilt from the examples in Cisco's guide and with malformed rows."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The FreeSWITCH adapters, with documents in its modules' formats and with malformed ones."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """CDRs that FreeSWITCH 1.10.12 wrote, compared with the calls that were made."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

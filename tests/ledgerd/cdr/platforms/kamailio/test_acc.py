@@ -1,7 +1,5 @@
 """Kamailio's accounting by transaction: recorded lines, put together to calls, and lines nobody should write."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The Kamailio adapter, with real documents and malformed ones."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

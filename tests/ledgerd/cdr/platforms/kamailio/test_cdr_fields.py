@@ -1,7 +1,5 @@
 """The quick checks of Kamailio's CDRs accept nothing that the adapter would refuse or read in another way."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A Kamailio CDR with an unusable value is recorded, with a note of what was omitted."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

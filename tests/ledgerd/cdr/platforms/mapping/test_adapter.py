@@ -1,7 +1,5 @@
 """Bundled and custom mappings, with typical PBX rows and damaged ones."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

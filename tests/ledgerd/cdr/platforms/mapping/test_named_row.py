@@ -1,7 +1,5 @@
 """Columns by names in any spelling."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.cdr.platforms.mapping.named_row import NamedRow, column_keys

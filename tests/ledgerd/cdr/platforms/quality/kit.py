@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 VALUES = {
     "loss_rate": 13,
     "discard_rate": 5,

@@ -1,7 +1,5 @@
 """States of rtpengine at the end of a call, and the CDRs that ledger.cfg makes of them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

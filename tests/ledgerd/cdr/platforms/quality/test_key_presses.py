@@ -1,7 +1,5 @@
 """Key presses make a call neither lossy nor of an unknown codec, and do not hide real loss."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.cdr import CallRecord, QualityMethod

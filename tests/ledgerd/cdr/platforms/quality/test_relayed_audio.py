@@ -1,7 +1,5 @@
 """The rule that corrects rtpengine's MOS gives the same rating for Kamailio, OpenSIPS and rtpengine's own answer."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from itertools import pairwise

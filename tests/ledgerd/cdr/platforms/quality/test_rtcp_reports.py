@@ -1,7 +1,5 @@
 """RTCP sender and receiver reports, as packets and in Homer's format, and their limitations."""
 
-from __future__ import annotations
-
 import json
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """RFC 3611 VoIP metrics: single values, whole blocks, unavailable values and invalid blocks."""
 
-from __future__ import annotations
-
 import base64
 import json
 import struct

@@ -1,7 +1,5 @@
 """rtpengine's answers: recorded ones, joined to the calls of the same run, and damaged ones."""
 
-from __future__ import annotations
-
 import copy
 import json
 from pathlib import Path

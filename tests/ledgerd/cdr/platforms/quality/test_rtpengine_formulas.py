@@ -1,7 +1,5 @@
 """Detecting which rtpengine formula produced a call's figures."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """RFC 6035 reports: as the RFC has them, as phones and browsers write them, and as nobody should."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sessions in the logs of delivery servers: read from every usual form, joined, and refused with the cause."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """What players say of a session: their own forms and ours, read right or refused with the cause."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

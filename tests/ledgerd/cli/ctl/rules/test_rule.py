@@ -1,7 +1,5 @@
 """``ledgerctl rule check``, and what the guide shows of it."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """``ledgerctl upgrade``: what a member wishes becomes a decision, and is found again by the beginning of its id."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Writes one invoice in both syntaxes of EN 16931, with totals that are calculated here."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import NamedTuple
 from xml.sax.saxutils import escape

@@ -1,7 +1,5 @@
 """An electronic invoice is checked from its data, with fifteen minutes of calls to each destination."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 import zlib

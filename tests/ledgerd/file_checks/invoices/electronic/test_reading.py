@@ -1,7 +1,5 @@
 """Both syntaxes give the same lines, and a document that cannot be read exactly is refused."""
 
-from __future__ import annotations
-
 import re
 from datetime import date
 

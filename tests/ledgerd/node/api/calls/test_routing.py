@@ -1,7 +1,5 @@
 """What a node knows of the quality of places: it asks its table of final records."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 from ledger.cdr import Leg

@@ -1,7 +1,5 @@
 """A node's signed note never shrinks, whenever it is cosigned and across restarts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass

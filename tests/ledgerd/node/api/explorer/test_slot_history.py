@@ -1,7 +1,5 @@
 """Turns over elections, beside a count slot by slot."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Records that a client posts as JSON."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 from typing import Any, cast

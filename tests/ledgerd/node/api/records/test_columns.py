@@ -1,7 +1,5 @@
 """The conversion of records to rows."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

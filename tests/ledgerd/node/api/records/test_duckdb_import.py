@@ -1,7 +1,5 @@
 """The rows of the table of records: compiled and uncompiled, they are the same."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A node that has joined by a snapshot, with peers that answer from the store of a node that began at genesis."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import closing

@@ -1,7 +1,5 @@
 """After a backfill, a store equals that of a node which began at genesis, whatever happened on the way."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import itertools

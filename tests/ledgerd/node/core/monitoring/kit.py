@@ -1,7 +1,5 @@
 """Samples and helpers that several test files share."""
 
-from __future__ import annotations
-
 from consensus.engine import Engine
 from ledger.storage.store import MemoryStore
 from ledgerd.node.simulator.sim_chain import SimChain, is_stand_in_signature, producer_key

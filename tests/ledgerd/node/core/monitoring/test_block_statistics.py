@@ -1,7 +1,5 @@
 """Statistics against sums made the plain way, from the records themselves."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 import pytest

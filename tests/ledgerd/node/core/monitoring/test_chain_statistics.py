@@ -1,7 +1,5 @@
 """Statistics of the chain: how many blocks and records are read, and what happens if the store fails."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import islice
 

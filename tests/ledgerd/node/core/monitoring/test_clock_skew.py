@@ -1,7 +1,5 @@
 """A clock that is off is said at growing distances while it lasts, and not for one late message."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

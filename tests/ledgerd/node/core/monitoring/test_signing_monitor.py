@@ -1,7 +1,5 @@
 """How a node reports whether it may sign."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

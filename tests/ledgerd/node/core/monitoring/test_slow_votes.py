@@ -1,7 +1,5 @@
 """The status names the cause of slow votes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """The nodes that a segment stores give the salts of its records, and no others."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Stores records as rows, as releases before vault format 10 did, so that tests can make any old vault."""
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 from collections.abc import Sequence

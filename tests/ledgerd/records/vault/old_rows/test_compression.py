@@ -1,7 +1,5 @@
 """What earlier releases compressed can always be read."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from pathlib import Path
 

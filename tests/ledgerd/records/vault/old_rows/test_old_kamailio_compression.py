@@ -1,7 +1,5 @@
 """Private parts that release 0.1.0 compressed by the fields of their documents can be read."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

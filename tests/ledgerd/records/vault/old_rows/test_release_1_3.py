@@ -1,7 +1,5 @@
 """A vault that release 1.3 wrote opens whole, and then behaves like one that has the same calls in segments."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from contextlib import closing

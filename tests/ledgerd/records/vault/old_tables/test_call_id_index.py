@@ -1,7 +1,5 @@
 """Records are found by Call-ID, including those stored before the index existed."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

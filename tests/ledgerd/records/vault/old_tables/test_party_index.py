@@ -1,7 +1,5 @@
 """Lookups by subject and month return exactly the matching records, even with damaged tables."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Calls for a vault, and a reader of its files that tries every key on every piece."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress

@@ -3,8 +3,6 @@
 The files are copied before each write, sync, rename, deletion and commit. Each copy is what a kill would leave.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Segments are filled, merged and erased without leaving anything that an old copy or a guess could use."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

@@ -7,8 +7,6 @@ tests/integration/carrier/assurance/reconciliation/service/checks/test_honest_mo
 Source: docs/settle/closing.md, "What stops a closing".
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from enum import Flag, auto
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "Questions".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial

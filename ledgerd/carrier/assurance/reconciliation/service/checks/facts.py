@@ -1,7 +1,5 @@
 """Reads what the checks need, once and only on demand."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@
 Source: docs/settle/closing.md, "The calls have stopped" and "Notices".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Final

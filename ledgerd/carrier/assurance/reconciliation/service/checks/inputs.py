@@ -3,8 +3,6 @@
 Source: docs/settle/closing.md, "Facts".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 Source: docs/operate/duplicates.md, and docs/settle/closing.md, "Notices".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial

@@ -3,8 +3,6 @@
 Source: docs/connect/import.md, "Missing files".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from functools import partial

@@ -5,8 +5,6 @@ Nothing shows which calls a source still holds, so they may be any partner's, an
 Source: docs/operate/sources.md, "States".
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Iterator
 from functools import partial
 from pathlib import Path

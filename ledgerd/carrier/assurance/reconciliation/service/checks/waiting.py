@@ -3,8 +3,6 @@
 Source: docs/connect/agent.md, "Questions".
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing

@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md, "Add partners from a spreadsheet".
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

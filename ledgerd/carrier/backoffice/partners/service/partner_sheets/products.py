@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md, "Add partners from a spreadsheet".
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The route that previews a spreadsheet of partners, and adds them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Source: docs/settle/own-records.md, "Add partners from a spreadsheet".
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Source: docs/reference/accounts.md, "The partner spreadsheet".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

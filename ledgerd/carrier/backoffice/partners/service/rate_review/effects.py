@@ -1,7 +1,5 @@
 """Prices recent calls and sample calls with and without a deck, and finds the results that are implausible."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 from decimal import Decimal

@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "Look up a number".
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import TYPE_CHECKING

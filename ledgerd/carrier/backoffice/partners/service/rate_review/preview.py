@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "Preview a deck".
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from heapq import heappop, heappush

@@ -1,7 +1,5 @@
 """Words a deck's guesses and refusals as questions whose answers a page can offer as buttons."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -3,8 +3,6 @@
 Source: docs/settle/ported-numbers.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

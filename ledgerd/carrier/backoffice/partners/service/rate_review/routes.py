@@ -3,8 +3,6 @@
 Source: docs/settle/rates.md, "Preview a deck".
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated, Final
 

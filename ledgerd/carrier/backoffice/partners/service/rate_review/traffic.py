@@ -1,7 +1,5 @@
 """Reads a tariff's recent calls, on which the cost of new rates is estimated."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

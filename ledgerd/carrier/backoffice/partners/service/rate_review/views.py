@@ -1,7 +1,5 @@
 """The preview of a rate deck, as the API returns it and the command prints it."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from ledgerd.carrier.billing.terms.rate_views import RateView

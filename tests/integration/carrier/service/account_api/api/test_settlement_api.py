@@ -1,7 +1,5 @@
 """Settlement results through the node's API: access control and empty results."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The PDF of a balance, with names in any script that has a font."""
 
-from __future__ import annotations
-
 import re
 from io import BytesIO
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The export of every call adds up to its statement, and shows by how much the calls themselves do not."""
 
-from __future__ import annotations
-
 import csv
 from decimal import Decimal
 from io import StringIO

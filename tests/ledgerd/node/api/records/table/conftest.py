@@ -1,7 +1,5 @@
 """Small limits, so that a few hundred records pass through every stage of the table."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledgerd.node.api.records.table import partitions, sums

@@ -1,7 +1,5 @@
 """Chains for tests of the table of records, and a plain model of what the table must answer."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import islice
 from random import Random

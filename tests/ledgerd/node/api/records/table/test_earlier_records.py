@@ -1,7 +1,5 @@
 """During and after a backfill, the table has each record exactly once, whenever it was created."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """Every final record is in the table exactly once and the sums equal a scan: at every step, and after any crash."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -1,7 +1,5 @@
 """The table of records across restarts, damage, edits, upgrades and shortages."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

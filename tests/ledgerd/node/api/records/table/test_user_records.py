@@ -1,7 +1,5 @@
 """Users' own records stay searchable, and change no figure but their own count, in every stage of the table."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest
