@@ -137,7 +137,7 @@ def routes(root, *, follow_references):
     yield from http_interface(json.loads(openapi_document(SETTLEMENT_API)), follow_references=follow_references)
     yield (
         "routes of the agent",
-        re.findall(r'_PATH: Final = b?"(/v1/[^"]*)"', source_text(root, "intake/agent", "node/programs")),
+        re.findall(r'_PATH: Final = b?"(/v1/[^"]*)"', source_text(root, "agent")),
     )
 
 

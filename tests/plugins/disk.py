@@ -10,7 +10,7 @@ ON_DISK = (
     # A disk's file system gives a new file the inode of a deleted one, which must not hide that it was replaced.
     "tests/integration/agent/test_agent_files.py",
     "tests/integration/carrier/test_",
-    "tests/integration/upgrades/adoption/",
+    "tests/integration/carrier/upgrades/adoption/",
     "tests/integration/service/test_whole_way_mishaps.py",
     "tests/integration/carrier/upkeep/standby/",
     "tests/ledgerd/agent/dead_letters/",

@@ -60,7 +60,7 @@ CI_TESTS = (
     "tests/integration/sip/test_connect_to_node.py",
     "tests/integration/keys/test_route_roles.py",
     "tests/integration/keys/test_plaintext.py",
-    "tests/integration/upgrades/from_1_8/test_plaintext_listeners.py",
+    "tests/integration/carrier/upgrades/from_1_8/test_plaintext_listeners.py",
     "tests/integration/node/api/test_supervision.py",
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",
     "tests/integration/cluster/test_transport.py",
@@ -106,8 +106,8 @@ CI_TESTS = (
     "tests/integration/carrier/billing/statements/test_amounts_asked.py",
     "tests/integration/carrier/billing/statements/test_bills.py",
     "tests/integration/legs/test_erased_digits.py",
-    "tests/integration/upgrades/from_1_8/test_earlier_bills.py",
-    "tests/integration/upgrades/from_1_9/test_books.py",
+    "tests/integration/carrier/upgrades/from_1_8/test_earlier_bills.py",
+    "tests/integration/carrier/upgrades/from_1_9/test_books.py",
     # Passphrases, tokens and TLS.
     "tests/integration/keys/test_protected_carrier.py",
     "tests/integration/keys/test_protected_members.py",
@@ -136,9 +136,9 @@ CI_TESTS = (
     f"{UPGRADE_IN_TURN}[1.1.0]",
     f"{UPGRADE_IN_TURN}[{LATEST_RELEASE}]",
     "tests/integration/carrier/settlement/test_upgrade_from_1_0_0.py",
-    "tests/integration/upgrades/from_1_3/test_spool_and_counts.py",
-    "tests/integration/upgrades/from_1_4/test_held_and_listed_calls.py",
-    "tests/integration/upgrades/test_upgrades.py::test_a_backup_is_restored",
+    "tests/integration/carrier/upgrades/from_1_3/test_spool_and_counts.py",
+    "tests/integration/carrier/upgrades/from_1_4/test_held_and_listed_calls.py",
+    "tests/integration/carrier/upgrades/test_upgrades.py::test_a_backup_is_restored",
 )
 """The system tests of continuous integration, as files or tests. Keep them within 25 minutes of CPU time in all."""
 ADDED_TESTS = {

@@ -6,8 +6,8 @@ import pytest
 
 from tests.browser.kit import BROWSER
 from tests.browser.month_kit import Analyst
+from tests.integration.carrier.upgrades.from_1_2.test_account_move import DAYS, cdr, write_with_release
 from tests.integration.service.whole_way_kit import Service, speed_up, until_equal
-from tests.integration.upgrades.from_1_2.test_account_move import DAYS, cdr, write_with_release
 
 pytestmark = BROWSER
 CALLS = f"/v1/traffic/calls?first_day={DAYS[0]}&last_day={DAYS[1]}&supplier=gamma"

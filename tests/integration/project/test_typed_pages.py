@@ -114,7 +114,7 @@ ELSEWHERE = {
     ),
     ("docs/operate/upgrade.md", "Move to `ledgerd serve`"): (
         1,
-        "tests/integration/upgrades/adoption/test_adopt.py",
+        "tests/integration/carrier/upgrades/adoption/test_adopt.py",
     ),
     ("docs/operate/upgrade.md", "Roll back"): (
         1,

@@ -19,11 +19,20 @@ from ledgerd.carrier.billing.journal.own_accounts import OwnAccounts
 from ledgerd.carrier.installation.directory import Carrier
 from ledgerd.carrier.installation.directory_format import FORMAT_VERSION, read_format
 from ledgerd.carrier.upgrades.from_1_3.json_books import read_any_books
+from tests.integration.carrier.upgrades import killed_steps
+from tests.integration.carrier.upgrades.upgrade_kit import (
+    BETA,
+    CALLS,
+    EARLIER,
+    ERASED,
+    EVE,
+    EVE_CALLS,
+    PAID,
+    UpgradedCarrier,
+)
 from tests.integration.fault_kit import fill, small_disk
 from tests.integration.legs.kit import REAL_DAY, amounts_of
 from tests.integration.service.whole_way_kit import RefusedError
-from tests.integration.upgrades import killed_steps
-from tests.integration.upgrades.upgrade_kit import BETA, CALLS, EARLIER, ERASED, EVE, EVE_CALLS, PAID, UpgradedCarrier
 from tests.kits.schema_kit import check_schemas
 
 DAYS = f"first_day={EVE}&last_day={REAL_DAY}"

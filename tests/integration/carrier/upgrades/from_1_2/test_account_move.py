@@ -75,7 +75,7 @@ KILLED = """
 import os, pathlib, signal, sys, threading, pytest
 sys.path.append("scripts")
 from ledgerd.carrier.installation.directory import Carrier
-from tests.integration.upgrades.from_1_2 import test_account_move as test
+from tests.integration.carrier.upgrades.from_1_2 import test_account_move as test
 test.speed_up(pytest.MonkeyPatch())
 sync = os.fsync
 def sync_or_die(descriptor):
@@ -205,7 +205,7 @@ def test_accounts_of_release_1_2_0_continue_on_the_carriers_chain(alpha, tmp_pat
     # Just before and just after the rename.
     for step in "_copy_link_keys", "_mark_moved":
         command = [sys.executable, "-c", KILLED, alpha.carrier.path, step]
-        assert subprocess.run(command, cwd=Path(__file__).parents[4], check=False).returncode == -signal.SIGKILL
+        assert subprocess.run(command, cwd=Path(__file__).parents[5], check=False).returncode == -signal.SIGKILL
     failures = fill_disk_at_each_step(monkeypatch, is_reported := threading.Event())
     beta, gamma = OwnAccount(alpha, "beta"), OwnAccount(alpha, "gamma")
     alpha.start()

@@ -10,7 +10,7 @@ from harness.earlier_releases import python_of
 from ledgerd.carrier.billing.books.double_entry import list_postings, render_hledger
 from ledgerd.carrier.installation.directory import Carrier, CarrierSettings
 from ledgerd.carrier.upgrades.steps import convert_directory
-from tests.integration.upgrades.from_1_9.test_reread_exports import release  # noqa: F401 - a fixture
+from tests.integration.carrier.upgrades.from_1_9.test_reread_exports import release  # noqa: F401 - a fixture
 from tests.ledgerd.carrier.billing.books.test_invoice_offsets import SupplierBooks
 
 STORE = """
