@@ -24,6 +24,7 @@ HINTS_SHOWN_ON_PAGES = (
     "ledgerd/call_verification",
     "ledgerd/base/http",
     "ledgerd/node/core",
+    "ledgerd/governance",
     "ledgerd/remote",
 )
 """Packages whose hints reach the explorer in problem documents."""
@@ -31,6 +32,8 @@ ONLY_IN_TERMINALS = {
     "ledgerd/node/api/phone_proxy.py",
     "ledgerd/node/core/node_keys.py",
     "ledgerd/governance/decisions.py",
+    "ledgerd/governance/levels/audit_counter.py",
+    "ledgerd/governance/levels/meter_readings.py",
     "ledgerd/remote/witness.py",
 }
 """Their errors stop a program's start, or come from commands."""
