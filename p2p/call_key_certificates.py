@@ -4,6 +4,7 @@ Source: docs/spec/protocol.md, "Calls".
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from itertools import batched
 
 from ledger.crypto import check_public_key, hash_of, verify
 from ledger.errors import PeerError
@@ -109,4 +110,4 @@ def certificate_messages(cards: Iterable[CallKeyCertificate]) -> list[Cards]:
     """Return messages that together have all these certificates, as many in each as fit."""
     every = list(cards)
     most = limits.CARDS_MAX
-    return [Cards(every[first : first + most]) for first in range(0, len(every), most)]
+    return [Cards(list(batch)) for batch in batched(every, most, strict=False)]

@@ -17,6 +17,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterable
 from dataclasses import dataclass
 from hashlib import sha256
+from itertools import batched
 
 from ledger.block import Block, Vote, block_id_of
 from ledger.codec import encode
@@ -133,8 +134,8 @@ class Forwarding:
                 offers.append((digest, self._offers[digest]))
         for peer in self._neighbours:
             digests = [digest for digest, offer in offers if peer in offer.peers]
-            for start in range(0, len(digests), limits.VOTES_MAX):
-                self.sends.append((peer, Have(digests[start : start + limits.VOTES_MAX])))
+            for batch in batched(digests, limits.VOTES_MAX, strict=False):
+                self.sends.append((peer, Have(list(batch))))
 
     def _withdraw_offers(self, digests: list[bytes], peer: PeerId) -> list[Block | Vote]:
         """End the offers to a peer that has these messages or is about to get them; return what was on offer."""

@@ -12,6 +12,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
+from itertools import batched
 
 from consensus.engine_output import MessageVerdict
 from ledger.block import Block, SealedHeader, Vote, block_id_of
@@ -365,7 +366,7 @@ class Gossip:
             lacking = tuple(vote for vote in votes if vote in self._votes_seen and peer not in self._votes_seen[vote])
             if lacking not in made:
                 step = limits.VOTES_MAX
-                made[lacking] = [Votes(list(lacking[i : i + step])) for i in range(0, len(lacking), step)]
+                made[lacking] = [Votes(list(batch)) for batch in batched(lacking, step, strict=False)]
             self._sends += [(peer, message) for message in made[lacking]]
             for vote in lacking:
                 self._votes_seen[vote].add(peer)

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from enum import IntEnum
+from itertools import batched
 from typing import NamedTuple
 
 import msgspec
@@ -183,5 +184,4 @@ class QuorumCounter:
 
 def chunks(ids: list[bytes]) -> Iterator[list[bytes]]:
     """Split ``ids`` into lists that each fit into one message."""
-    for start in range(0, len(ids), limits.ANNOUNCE_IDS_MAX):
-        yield ids[start : start + limits.ANNOUNCE_IDS_MAX]
+    return map(list, batched(ids, limits.ANNOUNCE_IDS_MAX, strict=False))

@@ -7,7 +7,7 @@ Source: docs/spec/protocol.md, "Notices".
 """
 
 from collections.abc import Callable, Mapping
-from itertools import chain, islice
+from itertools import batched, chain, islice
 
 from ledger.crypto import hash_of, verify
 from ledger.errors import PeerError
@@ -275,7 +275,7 @@ class NoticeStore:
         )
         every = list(islice(chain.from_iterable(groups), 2 * limits.NOTICES_WANTED))
         most = limits.NOTICES_MAX
-        return [Notices(every[first : first + most], 1) for first in range(0, len(every), most)]
+        return [Notices(list(batch), 1) for batch in batched(every, most, strict=False)]
 
 
 def _digest_of(notice: Notice) -> int:

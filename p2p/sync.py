@@ -363,8 +363,7 @@ class Sync:
     def _answer_headers(self, message: GetHeaders, sender: PeerId) -> None:
         """Send the requested headers, as many as this node has and as fit into one message."""
         if message.from_height < self._first_height:
-            # The peer runs an old release that does not know ``Begins``. Without an answer, it asks another peer. An
-            # empty answer would falsely say that there are no such blocks.
+            # Without an answer, the peer asks another. An empty one would falsely say that there are no such blocks.
             return
 
         headers: list[SealedHeader] = []

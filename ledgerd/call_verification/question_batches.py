@@ -110,7 +110,7 @@ class QuestionBatches:
         if sent is None or node_id not in sent.nodes or len(message.answers) != len(sent.asked):
             return
         sent.nodes.discard(node_id)
-        sent.answers = list(map(stronger_answer, sent.answers, message.answers, strict=False))
+        sent.answers = list(map(stronger_answer, sent.answers, message.answers, strict=True))
         if sent.nodes:
             return
         del self._rounds[message.request_id]

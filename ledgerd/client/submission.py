@@ -6,6 +6,7 @@ Source: docs/develop/api.md, "Submit records" and "From stored to final".
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import batched
 from typing import Any, Final, cast, get_args
 
 import msgspec
@@ -195,8 +196,8 @@ def prefer_to_wait(left_s: float, request_timeout_s: float) -> str:
 
 def _request_statuses(nodes: Nodes, tx_ids: Sequence[str], prefer: str) -> Steps[list[_TransactionStatus]]:
     promises: list[_TransactionStatus] = []
-    for start in range(0, len(tx_ids), STATUSES_PER_REQUEST):
-        path = f"/v1/promises?tx_ids={','.join(tx_ids[start : start + STATUSES_PER_REQUEST])}"
+    for batch in batched(tx_ids, STATUSES_PER_REQUEST, strict=False):
+        path = f"/v1/promises?tx_ids={','.join(batch)}"
         answer = yield from nodes.ask(Request(path, prefer=prefer))
         promises += parse_success(_StatusResponse, answer, "/v1/promises").promises
     return promises

@@ -264,9 +264,9 @@ def _add_metrics(agent: AgentAnswers, client: Client) -> AgentAnswers:
 
 
 class _LevelsAnswer(msgspec.Struct):
-    """The part of ``/v1/governance`` about service levels, which a node of 1.8 lacks."""
+    """The part of ``/v1/governance`` about service levels."""
 
-    breaches: list[Breach] = []
+    breaches: list[Breach]
     level_warnings: list[LevelWarning] = []
 
 

@@ -27,7 +27,7 @@ def open_references[K](
     tags = [reference[skipped:TAG_BYTES] for reference in references]
     for name, key in keys.items():
         # ``fits`` has a flag for each record, and ``compress`` selects the items whose flag is set.
-        fits = list(map(bytes.endswith, reference_tags(key, names), tags, strict=False))
+        fits = list(map(bytes.endswith, reference_tags(key, names), tags, strict=True))
         if not any(fits):
             continue
         contents = decrypt_references(key, list(compress(names, fits)), list(compress(references, fits)))

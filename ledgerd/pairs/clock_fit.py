@@ -208,7 +208,7 @@ def fit_offset_curve(pairs: Sequence[Pair]) -> OffsetCurve:
         near = [[one for one in stretch if abs(one) <= near_ms] for stretch in stretches]
         better = [round(median(one)) if len(one) >= MAJORITY_PAIRS else 0 for one in near]
         if any(better):
-            fit = fit._replace(ahead_ms=tuple(map(add, fit.ahead_ms, better, strict=False)))
+            fit = fit._replace(ahead_ms=tuple(map(add, fit.ahead_ms, better, strict=True)))
             stretches = _errors_by_stretch(fit, pairs)
         off = [abs(one) for stretch in stretches for one in stretch if abs(one) <= near_ms]
         # Each round leaves out the pairs with large errors, which are mostly different calls.

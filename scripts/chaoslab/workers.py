@@ -19,6 +19,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from http import HTTPStatus
+from itertools import batched
 from pathlib import Path
 from random import Random
 from typing import Any, Final
@@ -197,8 +198,8 @@ class WorkerChaos:
         finally:
             os.sched_setaffinity(0, cores)
         with closing(AgentConnection(self._carrier.agent_url, "kamailio", self._carrier.read_admin_token())) as post:
-            for first in range(0, len(self._cdrs), POST_CDRS):
-                answer = post(b"[%b]" % b",".join(self._cdrs[first : first + POST_CDRS]), "application/json")
+            for batch in batched(self._cdrs, POST_CDRS, strict=False):
+                answer = post(b"[%b]" % b",".join(batch), "application/json")
                 held("the CDRs are accepted", answer.status == HTTPStatus.ACCEPTED)
         self._until(lambda: sum(self._api.get("/v1/chains")["calls"].values()) == len(self._cdrs), "all are routed")
         self._until(self._is_complete, "the single process has all calls")

@@ -33,7 +33,6 @@ ONLY_IN_TERMINALS = {
     "ledgerd/node/core/node_keys.py",
     "ledgerd/governance/decisions.py",
     "ledgerd/governance/levels/audit_counter.py",
-    "ledgerd/governance/levels/meter_readings.py",
     "ledgerd/remote/witness.py",
 }
 """Their errors stop a program's start, or come from commands."""

@@ -9,6 +9,7 @@ import contextlib
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import batched
 from typing import Final, NamedTuple
 
 import msgspec
@@ -215,8 +216,8 @@ class RecordBuilder:
 
     def _build_in_chunks(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
         outcomes: list[BuildResult] = []
-        for first in range(0, len(frames), CHUNK_DOCUMENTS):
-            outcomes += self._build_chunk(frames[first : first + CHUNK_DOCUMENTS], now_ms)
+        for batch in batched(frames, CHUNK_DOCUMENTS, strict=False):
+            outcomes += self._build_chunk(batch, now_ms)
         return outcomes
 
     def _build_chunk(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
@@ -269,7 +270,7 @@ class RecordBuilder:
         """Return the build results of calls."""
         are_wanted = [each.slip is not None or self._needs_record(each.call) for each in calls]
         wanted = [call for call, is_wanted in zip(calls, are_wanted, strict=True) if is_wanted]
-        groups = (wanted[first : first + ITEMS_MAX] for first in range(0, len(wanted), ITEMS_MAX))
+        groups = batched(wanted, ITEMS_MAX, strict=False)
         made = (result for group in groups for result in self._build_together(group, now_ms))
         results = [next(made) if is_wanted else SkippedAttempt() for is_wanted in are_wanted]
         for call, result in zip(calls, results, strict=True):
@@ -315,7 +316,7 @@ class RecordBuilder:
             return [self._build_one(calls[0], now_ms)]
         # At least one record is invalid. Building it alone shows why.
         step = -(-len(calls) // _SEARCH_PARTS)
-        parts = (calls[first : first + step] for first in range(0, len(calls), step))
+        parts = batched(calls, step, strict=False)
         return [result for part in parts for result in self._build_together(part, now_ms)]
 
     def _build_one(self, call: CallToBuild, now_ms: int) -> BuildResult:

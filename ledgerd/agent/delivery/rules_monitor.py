@@ -87,8 +87,7 @@ class RulesMonitor:
             found = parse_rules_answer(answer)
             if found is not None and found.decisions > self.in_force.decisions:
                 await self._adopt(found)
-            # Early releases of the node do not have this path, and answer with 404.
-            return answer.status in {200, 404}
+            return answer.status == 200
 
     async def adopt_if_newer(self, found: RulesInForce) -> None:
         """Adopt rules that the agent's own node has in force, without waiting for the next poll."""

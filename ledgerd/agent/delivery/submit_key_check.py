@@ -51,8 +51,7 @@ class SubmitKeyCheck:
         answer = await self._ask("GET", f"{url}/v1/keys?member_id={self._signer.member_id}", None)
         fault = key_fault_if_known(answer, self._signer.key_id)
         if fault is None:
-            # Early releases of the node do not have this path, and answer with 404.
-            return answer.status == 404
+            return False
         if fault and fault != self._said:
             self._log.error(fault, node=url, key_id=self._signer.key_id.hex(), hint=HINT)
         elif self._said and not fault:

@@ -133,7 +133,7 @@ class ConfiguredSources:
                 adapter_for_mapping(one.source, by_name, where=f"watch.{one.name}.source")
             elif not isinstance(one, HepSettings):
                 adapter_for(one, by_name)
-        warn_world_readable(map(_secret_file, self._settings, tables.values(), strict=False))
+        warn_world_readable(map(_secret_file, self._settings, tables.values(), strict=True))
         self._kafka_config = kafka_config
         self._read_export = read_export
         if any(isinstance(one, TopicSettings) for one in self._settings):

@@ -78,7 +78,7 @@ class ParsedDocumentCache:
             self._size -= sum(len(reading) + _OWN_BYTES for reading in readings if reading)
             if not self._found:
                 self._size = 0
-        return list(map(Frame.with_reading, frames, readings, strict=False))
+        return list(map(Frame.with_reading, frames, readings, strict=True))
 
     @property
     def is_crowded(self) -> bool:

@@ -6,6 +6,7 @@ Source: docs/spec/protocol.md, "Registrations".
 import asyncio
 import os
 from hashlib import sha256
+from itertools import batched
 from pathlib import Path
 from threading import Lock
 from time import perf_counter
@@ -76,9 +77,9 @@ class RegistrationFile:
     async def _save(self, registrations: Registrations) -> None:
         every = list(registrations)
         parts = []
-        for first in range(0, len(every), BATCH_SIZE):
+        for batch in batched(every, BATCH_SIZE, strict=False):
             nonce = os.urandom(NONCE_BYTES)
-            encoded = msgspec.msgpack.encode(every[first : first + BATCH_SIZE])
+            encoded = msgspec.msgpack.encode(batch)
             parts.append(nonce + self._cipher.encrypt(nonce, encoded, None))
             await asyncio.sleep(0)
         try:

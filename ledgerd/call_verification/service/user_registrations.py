@@ -6,6 +6,7 @@ Source: docs/spec/protocol.md, "Registrations".
 import asyncio
 import secrets
 from collections.abc import Callable
+from itertools import batched
 from typing import Final
 
 import msgspec
@@ -295,8 +296,8 @@ class UserRegistrations:
         called = self._called
         self._called = {}
         for member_id, numbers in called.items():
-            for at in range(0, len(numbers), CALLED_NUMBERS_MAX):
-                message = CalledNumbers(member_id, numbers[at : at + CALLED_NUMBERS_MAX])
+            for batch in batched(numbers, CALLED_NUMBERS_MAX, strict=False):
+                message = CalledNumbers(member_id, list(batch))
                 self._messenger.send(self._member_id() or "", message)
 
     def share_registrations(self) -> None:

@@ -68,9 +68,7 @@ def _check(get: Get, query: Mapping[str, str], *, is_forced: bool, only_warns: b
         before = get(FORECAST_PATH)
         after = get(f"{FORECAST_PATH}?{urlencode(query)}")
     except ApiFault as error:
-        if error.status == 404:
-            _warn(f"{NOT_CHECKED}. The node's release cannot check that, so run ledgerctl producers first")
-        elif error.status not in {400, 422}:
+        if error.status not in {400, 422}:
             raise
         # An invalid change is refused when it is submitted, with the node's reason.
         return

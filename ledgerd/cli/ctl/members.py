@@ -70,8 +70,7 @@ def proposals(node: NodeQueryOptions) -> None:
     client = node.client()
     votes = open_votes(answer, client.get("/v1/decisions"), member_weights(client.get("/v1/members")))
     sections = [_vote_lines(vote) for vote in votes] or [["no open proposals"]]
-    # A node of 1.8 keeps no such list.
-    sections += [_lapsed_lines(vote) for vote in answer.get("lapsed", ())]
+    sections += [_lapsed_lines(vote) for vote in answer["lapsed"]]
     print_line("\n\n".join("\n".join(lines) for lines in sections))
 
 

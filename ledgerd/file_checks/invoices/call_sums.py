@@ -47,8 +47,8 @@ class CallSums(NamedTuple):
             worth=self.worth + other.worth,
             price=self.price + other.price,
             unpriced=self.unpriced + other.unpriced,
-            rounded=tuple(map(add, self.rounded, other.rounded, strict=False)),
-            in_cents=tuple(map(add, self.in_cents, other.in_cents, strict=False)),
+            rounded=tuple(map(add, self.rounded, other.rounded, strict=True)),
+            in_cents=tuple(map(add, self.in_cents, other.in_cents, strict=True)),
         )
 
 

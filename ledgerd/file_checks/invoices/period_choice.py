@@ -228,5 +228,5 @@ def _sum_by_days(period: Period, lines: Sequence[InvoiceLine]) -> dict[Period, l
     for line in lines:
         days = Period.of_days(*line.days) if is_daily and line.days else period
         line_sums = (line.calls or 0, round(line.seconds or 0), line.amount)
-        sums[days] = list(map(add, sums.get(days, (0, 0, 0)), line_sums, strict=False))
+        sums[days] = list(map(add, sums.get(days, (0, 0, 0)), line_sums, strict=True))
     return sums

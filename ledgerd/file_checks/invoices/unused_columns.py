@@ -109,7 +109,7 @@ class UnusedColumns:
         amounts = self._amounts
         total = sum(self._amounts)
         steps = [abs(b - a) for a, b in pairwise(figures)]
-        if _are_equal(figures, amounts) or (steps and _mostly(map(_is_equal, steps, amounts[1:], strict=False))):
+        if _are_equal(figures, amounts) or (steps and _mostly(map(_is_equal, steps, amounts[1:], strict=True))):
             return True
         if total and _are_equal(figures, [100 * amount / total for amount in amounts], 0.06):
             return True

@@ -14,7 +14,7 @@ import msgspec
 from ledger.errors import FieldError, StoreError
 from ledger.models.carbon import intensity_mg_per_kwh
 from ledger.storage.durable_files import disk_errors, is_present, read_json_file, replace_file
-from ledger.texts import Setting
+from ledger.texts import Command, Setting, Text
 
 READINGS_FILE: Final = "metered-energy.json"
 WH_PER_KWH: Final = 1_000
@@ -82,7 +82,8 @@ def enter_reading(path: Path, entered: MeteredMonth, profile: Site | None, curre
             readings.pop(entered.month, None)
         elif profile is None:
             what = "the site's country is required for the emissions"
-            raise FieldError(what, where=Setting("kwh"), hint="Set it first, e.g. with: ledgerctl energy country DE")
+            hint = Text("Set it first", Text(", e.g. with: ", Command("ledgerctl energy country DE")))
+            raise FieldError(what, where=Setting("kwh"), hint=hint)
         else:
             intensity = intensity_mg_per_kwh(profile.intensity_table, profile.grid_zone) or 0
             readings[entered.month] = MeterReading(wh, profile.grid_zone, profile.intensity_table, intensity)

@@ -287,7 +287,7 @@ def _read_numbers(
     partner = query.member_id
     route_in = cache(lambda text: next((each for each in decode_routes(text) if each.partner == partner), None))
     routes = [route_in(records.routes.get(key, "")) for key in keys]
-    callees = list(map(_corrected_callee, [records.callees.get(key, b"") for key in keys], routes, strict=False))
+    callees = list(map(_corrected_callee, [records.callees.get(key, b"") for key in keys], routes, strict=True))
     calls = [(records.call_ids.get(key, b""), setup_ms) for key, (_, setup_ms) in zip(keys, query.calls, strict=True)]
     return routes, _hash_numbers(callees, derive_call_ids(linking.call_secret, calls), query, _day_keys(linking, query))
 

@@ -131,8 +131,8 @@ def encode_new_entries(
     """
     leaves, salts = new_salts(len(values))
     contents = hashes.content_hashes(documents)
-    fields = map(_stored_fields, values, documents, contents, strict=False)
-    entries = list(map(EncodedEntry, record_keys, setups_ms, contents, fields, leaves, routes, strict=False))
+    fields = map(_stored_fields, values, documents, contents, strict=True)
+    entries = list(map(EncodedEntry, record_keys, setups_ms, contents, fields, leaves, routes, strict=True))
     return entries, party_commitments(values, salts)
 
 

@@ -75,11 +75,11 @@ class Run:
         try:
             while marks:
                 pages = read_each(handle, PAGE_BYTES, homes)
-                if set(map(crc32, pages, homes, strict=False)) != {_CRC_RESIDUE}:
+                if set(map(crc32, pages, homes, strict=True)) != {_CRC_RESIDUE}:
                     raise DamagedRun(self.path)
                 hits = [
                     at
-                    for at, offset in enumerate(map(bytes.find, pages, marks, strict=False))
+                    for at, offset in enumerate(map(bytes.find, pages, marks, strict=True))
                     if offset >= 0 or pages[at][0] & _CONTINUED
                 ]
                 for at in hits:

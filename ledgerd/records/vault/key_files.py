@@ -181,7 +181,7 @@ class KeyFile:
         new = layout.create_keys(self._wrapping, self._bound, subjects)
         self._append(new.data, first * layout.size)
         self._index.add(subjects, first + len(subjects))
-        names = map(make_key_name, range(first, first + len(subjects)), new.prefixes, strict=False)
+        names = map(make_key_name, range(first, first + len(subjects)), new.prefixes, strict=True)
         return {subject: key + name for subject, key, name in zip(subjects, new.keys, names, strict=True)}
 
     def _name_of(self, number: int, line: bytes) -> bytes:

@@ -146,7 +146,7 @@ class _WrappedKeys(LineLayout):
         nonces = secrets.token_bytes(NONCE_BYTES * len(subjects))
         wrapped = seal_each(file_key, nonces, keys, [month + subject for subject in subjects])
         prefixes = [key[:NAME_PREFIX_BYTES] for key in wrapped]
-        return NewKeys(keys, prefixes, b"".join(map(encode_wrapped_line, subjects, wrapped, strict=False)))
+        return NewKeys(keys, prefixes, b"".join(map(encode_wrapped_line, subjects, wrapped, strict=True)))
 
     def read_keys(self, file_key: bytes, month: bytes, lines: Sequence[bytes]) -> list[bytes]:
         cipher = AESGCM(file_key)

@@ -4,6 +4,8 @@ import json
 import statistics
 import tempfile
 import time
+from collections.abc import Sequence
+from itertools import batched
 from pathlib import Path
 from typing import Final
 
@@ -44,7 +46,7 @@ def run() -> list[Figure]:
         written_kb = (written_bytes(pid) - before_bytes) / 1e3 / LONE_CDRS
 
         before_s = tree_cpu_s(pid)
-        urls = [_post(client, many[start : start + PER_POST]) for start in range(0, len(many), PER_POST)]
+        urls = [_post(client, batch) for batch in batched(many, PER_POST, strict=False)]
         _await_final(client, urls[-1])
         cpu_us = 1e6 * (tree_cpu_s(pid) - before_s) / len(many)
     return [
@@ -80,7 +82,7 @@ def _wait_until_writes_end(pid: int) -> None:
             return
 
 
-def _post(client: Client, documents: list[dict[str, str]]) -> str:
+def _post(client: Client, documents: Sequence[dict[str, str]]) -> str:
     """Return the URL of the last record. Raises RuntimeError unless all are accepted."""
     results = client.submit(documents, path=PATH)
     for result in results:

@@ -14,6 +14,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
+from itertools import batched
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
@@ -133,8 +134,8 @@ def _measure_mirror() -> Figure:
             time.sleep(POLL_S)
         before_s, started_s = tree_cpu_s(served.agent_pid), time.perf_counter()
         with socket.create_connection(("127.0.0.1", port)) as sender:
-            for first in range(0, len(packets), PER_POST):
-                sender.sendall(b"".join(packets[first : first + PER_POST]))
+            for batch in batched(packets, PER_POST, strict=False):
+                sender.sendall(b"".join(batch))
         took_s = time.perf_counter() - started_s
         _await_final(served, MIRRORED_CALLS)
         agent_us = (tree_cpu_s(served.agent_pid) - before_s) / len(packets) * 1e6
@@ -159,7 +160,7 @@ def _listens(port: int) -> bool:
 def make_bodies(platform: Platform, count: int) -> list[bytes]:
     """Return posts of ``count`` CDRs in all, and before them those of WARM_RECORDS."""
     documents = make_documents(platform.name, WARM_RECORDS + count)
-    return [platform.join(documents[start : start + PER_POST]) for start in range(0, len(documents), PER_POST)]
+    return [platform.join(batch) for batch in batched(documents, PER_POST, strict=False)]
 
 
 def measure(served: Served, platform: Platform, bodies: list[bytes], *, connections: int = CONNECTIONS) -> Way:

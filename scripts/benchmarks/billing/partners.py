@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from functools import partial
 from http import HTTPStatus
+from itertools import batched
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -191,8 +192,8 @@ def deliver_calls(hub: Carrier, api: Client, numbers: range) -> None:
         for number in numbers
     ]
     with closing(AgentConnection(hub.agent_url, "kamailio", hub.read_admin_token())) as post:
-        for first in range(0, len(cdrs), POST_CALLS):
-            answer = post(json.dumps(cdrs[first : first + POST_CALLS]).encode(), "application/json")
+        for batch in batched(cdrs, POST_CALLS, strict=False):
+            answer = post(json.dumps(batch).encode(), "application/json")
             if answer.status != HTTPStatus.ACCEPTED:
                 raise RuntimeError(f"the intake responded with {answer}")
     _until(api, lambda status: status["calls"]["delivered"] == numbers.stop)

@@ -144,7 +144,7 @@ def _measure_month(
         intake_s = [service.cpu_s() - before_s for service, before_s in zip(services, started_s, strict=True)]
         closing_s = [service.measure(partial(service.close, LAST_DAY), is_settled=False).cpu_s for service in services]
     stored_bytes = [service.stored_bytes() - empty for service, empty in zip(services, empty_bytes, strict=True)]
-    return list(map(Costs, intake_s, closing_s, stored_bytes, strict=False))
+    return list(map(Costs, intake_s, closing_s, stored_bytes, strict=True))
 
 
 def _without_kafka(reason: str) -> list[Figure]:

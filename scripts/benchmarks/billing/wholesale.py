@@ -28,7 +28,7 @@ def run() -> list[Figure]:
         count = CALLS + CALLS_PER_S * STEADY_S
         call_bytes = (service.stored_bytes() - empty_bytes) / count
         vault_bytes, router_bytes = (
-            growth / count for growth in map(sub, service.vault_bytes(), empty_vaults, strict=False)
+            growth / count for growth in map(sub, service.vault_bytes(), empty_vaults, strict=True)
         )
         with service.running():
             import_us = service.measure_import_us(CALLS // 2)

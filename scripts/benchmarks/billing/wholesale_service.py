@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from http import HTTPStatus
 from importlib.util import find_spec
-from itertools import islice
+from itertools import batched, islice
 from math import ceil
 from pathlib import Path
 from typing import Any, Final
@@ -169,8 +169,8 @@ class WholesaleService:
 
     def _post_cdrs(self, cdrs: Sequence[bytes]) -> None:
         with closing(AgentConnection(self.carrier.agent_url, "kamailio", self.carrier.read_admin_token())) as post:
-            for first in range(0, len(cdrs), POST_CALLS):
-                answer = post(b"[%b]" % b", ".join(cdrs[first : first + POST_CALLS]), "application/json")
+            for batch in batched(cdrs, POST_CALLS, strict=False):
+                answer = post(b"[%b]" % b", ".join(batch), "application/json")
                 if answer.status != HTTPStatus.ACCEPTED:
                     raise RuntimeError(f"the intake responded with {answer}")
 

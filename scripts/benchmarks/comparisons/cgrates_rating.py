@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from decimal import Decimal
 from io import BufferedRWPair
+from itertools import batched
 from math import ceil
 from pathlib import Path
 from typing import Any, Final
@@ -50,8 +51,7 @@ class RatingEngine:
     def request(self, method: str, arguments: Sequence[object]) -> list[Any]:
         """Call a method with each argument; return the results in any order."""
         responses = []
-        for first in range(0, len(arguments), PIPELINED_REQUESTS):
-            pipelined = arguments[first : first + PIPELINED_REQUESTS]
+        for pipelined in batched(arguments, PIPELINED_REQUESTS, strict=False):
             for number, argument in enumerate(pipelined):
                 self._stream.write(json.dumps({"method": method, "params": [argument], "id": number}).encode())
             self._stream.flush()

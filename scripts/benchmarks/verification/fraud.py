@@ -133,7 +133,7 @@ def _hold_against_thresholds(month: Month) -> Score:
             values = [0, 0, 0, 0, call.talk_ms]
         most = limits.setdefault(month.profile_of(call.caller), [0] * 5)
         if now_ms < START_MS + LEARNING_DAYS * DAY_MS:
-            most[:] = map(max, most, values, strict=False)
+            most[:] = map(max, most, values, strict=True)
         elif any(value > limit for value, limit in zip(values, most, strict=True)):
             key = (call.caller, country)
             if now_ms >= told.get(key, 0) + DAY_MS:

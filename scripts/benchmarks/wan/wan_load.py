@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache
 from http import HTTPStatus
+from itertools import batched
 from typing import Final
 
 from benchmarks.report import Figure
@@ -100,8 +101,8 @@ class Member:
     def count_pending(self) -> int:
         """Return how many of the submitted transactions are not final on the member's node."""
         pending = [tx_id for tx_id in self._submitted_s if tx_id not in self._heights]
-        for start in range(0, len(pending), STATES_PER_REQUEST):
-            tx_ids = ",".join(pending[start : start + STATES_PER_REQUEST])
+        for batch in batched(pending, STATES_PER_REQUEST, strict=False):
+            tx_ids = ",".join(batch)
             for promise in self._client.get(f"/v1/promises?tx_ids={tx_ids}")["promises"]:
                 if promise["state"] == "final":
                     self._heights[promise["tx_id"]] = promise["height"]

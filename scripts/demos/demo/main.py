@@ -10,9 +10,9 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import batched, islice
 from pathlib import Path
 from typing import Any
 
@@ -154,8 +154,8 @@ class Demo:
             due = time.monotonic() + FEED_SECONDS / BATCHES
             node = self.nodes[i % FED]
             batch = list(islice(streams[i % FED], count * (i + 1) // BATCHES - count * i // BATCHES))
-            for first in range(0, len(batch), RECORDS_PER_REQUEST):
-                group = submit(node.client, batch[first : first + RECORDS_PER_REQUEST])
+            for some in batched(batch, RECORDS_PER_REQUEST, strict=False):
+                group = submit(node.client, some)
                 self.handed += [(node, handed) for handed in group]
             done += len(batch)
             if i % 8 == 7:
@@ -347,7 +347,7 @@ class Demo:
         self.screen.say(f"to stop it, run: kill {pids}; then remove {self.folder}")
 
 
-def submit(client: Client, documents: list[dict[str, Any]]) -> list[SubmitResult]:
+def submit(client: Client, documents: Sequence[dict[str, Any]]) -> list[SubmitResult]:
     """Hand records in; while a node says "later", try again, as a proxy's agent does."""
     deadline = time.monotonic() + STEP_SECONDS
     while True:

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import ROUND_HALF_UP, Decimal
+from itertools import batched
 from pathlib import Path
 from typing import Any, Final
 
@@ -103,8 +104,8 @@ class Settlement:
             for trunk in partner.trunks:
                 example = trunk.tech_prefix + write_number(EXAMPLE_NUMBER, trunk.number_format)
                 self.screen.say(f"  {trunk.name:<24}at {trunk.address}, where +{EXAMPLE_NUMBER} is {example}")
-        for first in range(0, len(self.transit.cdrs), POST_CDRS):
-            ours.post(self.transit.cdrs[first : first + POST_CDRS])
+        for batch in batched(self.transit.cdrs, POST_CDRS, strict=False):
+            ours.post(batch)
         calls, answered = len(self.transit.calls), len(self.transit.margins())
         self.screen.say(f"alpha has passed {calls:,} calls from gamma to delta, of which {answered:,} were answered")
 

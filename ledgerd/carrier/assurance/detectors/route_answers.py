@@ -93,7 +93,7 @@ class AnswerDetector:
         for supplier, destination, customer, attempts, *counts in rows:
             if (habit := self._habits.get((customer, destination))) is not None:
                 terms = attempts, *counts, *(attempts * share for share in habit.shares)
-                totals[supplier, destination] = list(map(add, totals[supplier, destination], terms, strict=False))
+                totals[supplier, destination] = list(map(add, totals[supplier, destination], terms, strict=True))
         self._routes: dict[Route, _Shares] = {}
         self._factors: dict[Route, _Shares] = {}
         for route, (attempts, *sums) in totals.items():
@@ -149,12 +149,12 @@ class AnswerDetector:
                     *(attempts * each for each in shares),
                 ]
                 whole = routes[supplier, None]
-                whole[shortest] = list(map(add, whole[shortest], sums, strict=False)) if shortest in whole else sums
+                whole[shortest] = list(map(add, whole[shortest], sums, strict=True)) if shortest in whole else sums
         suspects = list[tuple[Route, int, Symptom, Collection[str]]]()
         for route, parts in sorted(routes.items(), key=lambda item: item[0][1] is None):
             total = [0.0] * (1 + 2 * width)
             for index in sorted(parts):
-                attempts, *sums = total = list(map(add, total, parts[index], strict=False))
+                attempts, *sums = total = list(map(add, total, parts[index], strict=True))
                 if attempts < ATTEMPTS_MIN:
                     continue
                 shares = [each / attempts for each in sums[width:]]

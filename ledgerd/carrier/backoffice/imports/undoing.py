@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import closing, suppress
 from functools import partial
+from itertools import batched
 from pathlib import Path
 from typing import Final
 
@@ -308,8 +309,7 @@ def withdraw_records(
     changed = [ChangedRecord(each.place, each.setup_ms, 0) for each in records if (True, each.place) not in withdrawn]
     changed.sort(key=lambda record: record.start_ms)
     reason = reason if log.is_private else reason_for_partners
-    for first in range(0, len(changed), RECORDS_MAX):
-        part = changed[first : first + RECORDS_MAX]
+    for part in batched(changed, RECORDS_MAX, strict=False):
         send_changed_records(log, partner, part, CorrectionKind.WITHDRAW, reason=reason, actor=actor)
 
 

@@ -10,6 +10,7 @@ import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import batched
 from typing import Final
 
 from ledger.codec import decode
@@ -182,8 +183,8 @@ class Repricer:
 
 def _read_heights(client: Client, tx_ids: Sequence[str]) -> Iterator[tuple[str, int]]:
     """Yield each transaction with the height of its block."""
-    for first in range(0, len(tx_ids), _STATUSES_PER_REQUEST):
-        wanted = ",".join(tx_ids[first : first + _STATUSES_PER_REQUEST])
+    for batch in batched(tx_ids, _STATUSES_PER_REQUEST, strict=False):
+        wanted = ",".join(batch)
         for status in client.get(f"/v1/promises?tx_ids={wanted}")["promises"]:
             if status["state"] != "final":
                 what = "the node is missing a transaction that the service has already read"

@@ -201,7 +201,6 @@ def describe_periods(books: CarrierBooks, debts: Iterable[Debt]) -> list[PeriodB
             outstanding=format_money(abs(debt.outstanding), debt.currency),
             due_date=format_day(debt.due_day),
             state="overdue" if debt.is_overdue else "unpaid" if debt.outstanding else "paid",
-            awaiting_amount=format_money(0, debt.currency),
             first_day=format_day(debt.days[0]),
             last_day=format_day(debt.days[1]),
             credits=[_describe_credit(books, credit) for credit in debt.credits],

@@ -126,10 +126,6 @@ class PeriodBalance(msgspec.Struct, frozen=True):
     outstanding: str
     due_date: str
     state: Literal["paid", "unpaid", "overdue"]
-    awaiting_amount: str
-    """Always zero. Fees and notes that no statement lists yet are in ``unstated``, and cannot be paid by period."""
-    awaits_statement: bool = False
-    """Always false."""
     statement: str = ""
     """The number of its statement, which the PDF gives as the payment reference."""
     first_day: str = ""

@@ -4,8 +4,9 @@ Source: docs/connect/agent.md, "Call destinations".
 """
 
 from collections.abc import Callable, Sequence
+from itertools import batched
 from struct import unpack_from
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -26,9 +27,6 @@ from ledgerd.records.vault.call_destinations import (
     PartiesQuery,
 )
 from ledgerd.remote import ApiFault, Client
-
-NOT_FOUND: Final = 404
-
 
 FindDestinations = Callable[[DestinationQuery], CallDestinations]
 
@@ -58,8 +56,7 @@ class AgentQueries:
         for agent in list(self.agents):
             left = [index for index, number in enumerate(found) if number is UNKNOWN_NUMBER]
             try:
-                for at in range(0, len(left), CALLS_MAX):
-                    indexes = left[at : at + CALLS_MAX]
+                for indexes in batched(left, CALLS_MAX, strict=False):
                     query = _make_query(terms, [records[index] for index in indexes], recognise=self._recognise)
                     answer = self._find_destinations(agent, query)
                     for index, called in zip(indexes, answer.calls, strict=True):
@@ -126,8 +123,7 @@ def _request_parties(agent: Client, path: str, query: PartiesQuery | AllPartiesQ
         return agent.post(path, msgspec.json.encode(query), content_type="application/json")
     except ApiFault as error:
         get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
-        hint = "Upgrade the agent" if error.status == NOT_FOUND else "Retry later"
-        raise LedgerError("cannot retrieve the numbers from an agent", hint=hint) from None
+        raise LedgerError("cannot retrieve the numbers from an agent", hint="Retry later") from None
 
 
 def _query_agent(agent: Client, query: DestinationQuery) -> Any:

@@ -92,7 +92,7 @@ class LegMaker:
 
     def make(self, records: Sequence[RecordToMatch], numbers: Sequence[HashedCalledNumber]) -> MadeLegs:
         """Return the corrected and priced leg of each record."""
-        legs = list(map(self._describe, records, numbers, strict=False))
+        legs = list(map(self._describe, records, numbers, strict=True))
         to_rate = [NumberToRate(called.prefix, called.shown_digits, called.lrn) for called in numbers]
         return MadeLegs(legs, self.price(list(zip(legs, to_rate, strict=True))))
 

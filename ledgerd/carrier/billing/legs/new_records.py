@@ -103,7 +103,7 @@ class NewRecordReader:
         if new is None or not self._decrypt_references(linking, new):
             return None
         call_ids = derive_call_ids(linking.call_secret, [(one.private[_CALL_ID], one.record.setup_ms) for one in new])
-        calls = list(map(self._describe_leg, new, _called_of_each(new), call_ids, strict=False))
+        calls = list(map(self._describe_leg, new, _called_of_each(new), call_ids, strict=True))
         for one, (leg, _) in zip(new, calls, strict=True):
             outcomes[one.index] = leg
         return DescribedRecords(outcomes, calls)

@@ -132,7 +132,7 @@ class LegWriter:
         known = {**moved, **find_known_numbers(self._tables, records)} if is_rereading else {}
         ported = find_ported_numbers(self._tables, records) if known else {}
         places = [(record.partner, record.place) for record in records]
-        directed = list(map(settle_known_direction, records, map(known.get, places), strict=False))
+        directed = list(map(settle_known_direction, records, map(known.get, places), strict=True))
         numbers = self.maker.look_up(directed, self._look_up_numbers)
         return [
             complete_number(called, record, known.get(place), ported.get(place), self._kept_number)

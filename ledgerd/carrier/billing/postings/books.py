@@ -28,7 +28,7 @@ class Sums(NamedTuple):
 
     def plus(self, other: Sums) -> Sums:
         """Return the totals of both."""
-        return Sums(*map(int.__add__, self, other, strict=False))
+        return Sums(*map(int.__add__, self, other, strict=True))
 
 
 NOTHING: Final = Sums()

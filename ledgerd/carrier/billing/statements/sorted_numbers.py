@@ -10,6 +10,7 @@ Source: docs/operate/settlement-service.md, "Before a statement is signed".
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from itertools import batched
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -68,8 +69,7 @@ class SortedNumbers:
 
     def _read_vault(self, records: Sequence[RecordToMatch]) -> dict[tuple[str, int], list[_Row]]:
         rows = defaultdict[tuple[str, int], list[_Row]](list)
-        for start in range(0, len(records), BATCH_RECORDS):
-            batch = records[start : start + BATCH_RECORDS]
+        for batch in batched(records, BATCH_RECORDS, strict=False):
             keys = [record.record_key for record in batch]
             routes, callees, call_ids = self._vault.routed_records(keys, list(map(_position_of, batch)))
             for record in batch:

@@ -240,8 +240,8 @@ def make_call_groups(all_sums: Sequence[CallSums], breakdown: Breakdown) -> list
         if earlier is None:
             merged[key] = sums._replace(records=records)
         else:
-            first_height, second_height = map(max, sums.last_heights, earlier.last_heights, strict=False)
-            totals = tuple(map(add, sums.totals, earlier.totals, strict=False))
+            first_height, second_height = map(max, sums.last_heights, earlier.last_heights, strict=True)
+            totals = tuple(map(add, sums.totals, earlier.totals, strict=True))
             merged[key] = earlier._replace(last_heights=(first_height, second_height), totals=totals)
     return [
         CallGroup(

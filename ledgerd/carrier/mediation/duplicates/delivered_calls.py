@@ -7,7 +7,7 @@ Source: docs/operate/duplicates.md.
 
 import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import chain, zip_longest
+from itertools import batched, chain, zip_longest
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
@@ -192,8 +192,7 @@ class DeliveredCalls:
         insert = f"INSERT INTO delivered_call (key, {_FINGERPRINT}, first, second) VALUES"
         is_better = "length(excluded.origin) > ifnull(length(origin), 0)"
         update = f"ON CONFLICT DO UPDATE SET origin = excluded.origin WHERE {is_better}"
-        for first in range(0, len(rows), _INSERT_ROWS):
-            group = rows[first : first + _INSERT_ROWS]
+        for group in batched(rows, _INSERT_ROWS, strict=False):
             marks = ", ".join(["(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"] * len(group))
             db.execute(f"{insert} {marks} {update}", list(chain.from_iterable(group)))
         cdrs = [sighting.cdr for sighting in sightings]

@@ -79,7 +79,7 @@ def make_fingerprints(
     dialled = [(dial_string(call.caller), dial_string(call.callee), dial_string(call.request_uri)) for call in calls]
     call_ids = _hashes(key, [call.call_id for call in calls], "I")
     identities = _hashes(key, [f"{call.call_id} {call.from_tag} {call.invite_cseq} {call.leg}" for call in calls], "q")
-    outcomes = _hashes(key, list(map(_outcome_of, calls, dialled, strict=False)), "h")
+    outcomes = _hashes(key, list(map(_outcome_of, calls, dialled, strict=True)), "h")
     contents = _hashes(key, [without_export_id(call.raw).replace(" ", "") for call in calls], "i")
     ends = _hashes(
         key, [call.call_id.join(["", *map(_value_of, own)]) for call, own in zip(calls, trunks, strict=True)], "i"

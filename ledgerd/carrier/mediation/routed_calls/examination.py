@@ -116,7 +116,7 @@ def examine_calls(
     """
     matcher = table.references.matcher
     all_sides = list(map(CallSides.of_call, calls))
-    all_trunks = list(map(_parse_trunks, calls, all_sides, strict=False))
+    all_trunks = list(map(_parse_trunks, calls, all_sides, strict=True))
     keys = list(map(matcher.key_of, all_sides))
     routes = [
         table.route_new(call, trunks, matcher.resolve(key), now_ms)
@@ -124,7 +124,7 @@ def examine_calls(
     ]
     recorders = [EvidenceRecorder(usual_format) for _ in calls]
     readers = [NumberReader(region, evidence) for evidence in recorders]
-    reads = map(ReadCall.of, calls, routes, readers, all_trunks, all_sides, strict=False)
+    reads = map(ReadCall.of, calls, routes, readers, all_trunks, all_sides, strict=True)
     return [
         (read, Examination(trunks, key, read.called, read.callers, evidence.assumed, evidence.shown))
         for read, trunks, key, evidence in zip(reads, all_trunks, keys, recorders, strict=True)

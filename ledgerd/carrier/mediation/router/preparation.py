@@ -8,6 +8,7 @@ Source: docs/operate/workers.md.
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import batched
 from typing import Final
 
 import msgspec
@@ -85,14 +86,13 @@ class Preparer:
 
     def prepare(self, calls: Sequence[SourceCall]) -> Iterator[PreparedCall]:
         """Yield each new call. A chunk is prepared only when it is needed, by the number formats known by then."""
-        for first in range(0, len(calls), CHUNK_CALLS):
-            chunk = calls[first : first + CHUNK_CALLS]
+        for chunk in batched(calls, CHUNK_CALLS, strict=False):
             examined = examine_calls(chunk, self.table, self.now_ms, region=self.region, usual_format=self.usual_format)
             reads = [read for read, _ in examined]
             examinations = [examination for _, examination in examined]
             verdicts = judge_calls(reads, without_rates, self.table, self.now_ms)
-            sides = map(_sides_of, reads, verdicts, strict=False)
-            yield from map(PreparedCall, reads, examinations, self.fingerprints_of(reads), sides, strict=False)
+            sides = map(_sides_of, reads, verdicts, strict=True)
+            yield from map(PreparedCall, reads, examinations, self.fingerprints_of(reads), sides, strict=True)
 
     def adopt(self, call: SourceCall, result: WorkerResult) -> PreparedCall:
         """Return a call as a worker with the same trunks has prepared it."""

@@ -126,7 +126,7 @@ class SortedCalls:
             self.routes.update(route.routes)
             reads.append(ReadCall.of(held.call, route, self.numbers, trunks))
         self._added += map(
-            StepCall, [held.routed for held in calls], reads, self.preparer.fingerprints_of(reads), strict=False
+            StepCall, [held.routed for held in calls], reads, self.preparer.fingerprints_of(reads), strict=True
         )
 
     def finish(self, price_calls: PriceCalls) -> None:

@@ -81,7 +81,7 @@ class CallSorter:
             step.damaged_rows += damage.records
 
         results = [decode_worker_result(frame.prepared, trunks_version) if frame.prepared else None for frame in frames]
-        sources = list(map(self._read_row, frames, results, strict=False))
+        sources = list(map(self._read_row, frames, results, strict=True))
         counted = self.channels.count(frames, sources.__getitem__)
         step.channel_rows += counted.rows
         whole = dict[int, tuple[Frame, SourceCall]]()

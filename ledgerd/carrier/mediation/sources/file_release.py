@@ -9,6 +9,7 @@ Source: docs/adr/0065.
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import batched
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS
@@ -93,8 +94,8 @@ class FileRelease:
     def drop_parts(self, parts: PendingDocuments) -> None:
         """Delete the file's rows that wait for others of their call, while no step runs."""
         numbers = list(parts.calls_by_number())
-        for first in range(0, len(numbers), READ_CALLS):
-            waiting = parts.read(numbers[first : first + READ_CALLS])
+        for batch in batched(numbers, READ_CALLS, strict=False):
+            waiting = parts.read(batch)
             own = [part.number for part in waiting if self.has_document(part.kind, part.document)]
             with self._vault.transaction() as db:
                 count = parts.remove(db, own)

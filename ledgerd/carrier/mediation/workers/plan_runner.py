@@ -56,7 +56,7 @@ class PlanRunner:
         )
         prepared = list(preparer.prepare(calls))
         self._add_records(prepared, now_ms - CLOCK_MARGIN_MS)
-        results = dict(zip(readings, map(self._encode_result, prepared, readings.values(), strict=False), strict=True))
+        results = dict(zip(readings, map(self._encode_result, prepared, readings.values(), strict=True), strict=True))
         return [results.get(index, b"") for index in range(len(documents))]
 
     def _whole_call(self, kind: int, found: FoundDocument) -> SourceCall | None:

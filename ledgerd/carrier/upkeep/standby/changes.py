@@ -118,12 +118,10 @@ class Receiver:
     """What a standby has kept of earlier updates.
 
     Attributes:
-        reads_compressed: always true. A primary of release 1.8 compresses only if it is told so.
         part_bytes: how much it takes of the changes to a large database in one update. A first copy has no parts.
         part_sizes: how much it has of such changes, by their digest in hex.
     """
 
-    reads_compressed: bool = True
     kept_blocks: frozenset[bytes] = frozenset()
     part_bytes: int = 0
     part_sizes: Mapping[str, int] = field(default_factory=dict)

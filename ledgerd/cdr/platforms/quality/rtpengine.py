@@ -340,7 +340,7 @@ def _combine_qualities(
     """
     total = sum(weights)
     means = [
-        None if None in figures else sum(map(mul, figures, weights, strict=False)) // (total * unit) * unit
+        None if None in figures else sum(map(mul, figures, weights, strict=True)) // (total * unit) * unit
         for unit, *figures in zip(UNITS, *(astuple(each.average)[:4] for each in heard), strict=True)
     ]
     lowest = _extreme_reading([each.lowest for each in heard], 1)

@@ -191,13 +191,7 @@ def fetch_month(client: Client, month: str, member_id: str = "", *, where: str) 
     query = urlencode({name: value for name, value in (("month", month), ("member", member_id)) if value})
     is_announced = False
     while True:
-        try:
-            answer = msgspec.convert(client.get(f"/v1/levels?{query}"), LevelMonth)
-        except ApiFault as error:
-            if error.status == 404 and "levels" not in client.get("/v1/governance"):
-                hint = "Upgrade the node, or query one that runs a later release"
-                raise ConfigError("this node's release does not count service levels", client.url, hint=hint) from None
-            raise
+        answer = msgspec.convert(client.get(f"/v1/levels?{query}"), LevelMonth)
         if not answer.is_counting:
             return answer.results
         if not is_announced:

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
-from itertools import islice
+from itertools import batched, islice
 from typing import Final
 
 from aiohttp import web
@@ -210,8 +210,7 @@ class _SearchRun:
 
     def _record_places_of(self, calls: list[NumberedRecord]) -> Iterator[tuple[bytes, int]]:
         """Yield the positions of calls on the ledger; calls that are not there yet are left out."""
-        for start in range(0, len(calls), KEY_BATCH_SIZE):
-            batch = calls[start : start + KEY_BATCH_SIZE]
+        for batch in batched(calls, KEY_BATCH_SIZE, strict=False):
             rows = self._vault.find_by_number(batch)
             for call in batch:
                 row = rows.get(call.record_key)

@@ -10,6 +10,7 @@ Source: docs/adr/0057.
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import batched
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -121,10 +122,10 @@ class SegmentEraser:
         """Erase the listed fields, except those under a hold. Other threads may use the vault meanwhile."""
         query = "SELECT DISTINCT segment FROM due_erasure WHERE due_ms NOT NULL ORDER BY segment"
         segments = [segment for (segment,) in self._files.db.execute(query)]
-        for start in range(0, len(segments), BATCH_SEGMENTS):
-            if start:
+        for number, batch in enumerate(batched(segments, BATCH_SEGMENTS, strict=False)):
+            if number:
                 self._files.pause()
-            self._rewrite_all(segments[start : start + BATCH_SEGMENTS])
+            self._rewrite_all(batch)
 
     def detach_month(self, shredding: int, period: str, time_ms: int) -> None:
         """Make the segments of a month independent of its key file, which must be erased before the lock is released.
@@ -152,9 +153,9 @@ class SegmentEraser:
         query = """SELECT DISTINCT s.number FROM segment AS s JOIN piece AS p ON p.segment = s.number
             WHERE s.period = ? AND s.key_name IS NULL"""
         segments = [segment for (segment,) in db.execute(query, (period,))]
-        for start in range(0, len(segments), BATCH_SEGMENTS):
+        for batch in batched(segments, BATCH_SEGMENTS, strict=False):
             with self._files.transaction():
-                pieces = [own for at in segments[start : start + BATCH_SEGMENTS] for own in self._reader.pieces_of(at)]
+                pieces = [own for at in batch for own in self._reader.pieces_of(at)]
                 db.executemany("DELETE FROM piece WHERE number = ?", [(piece.number,) for piece in pieces])
                 for piece in pieces:
                     self._delete_leaves(piece)

@@ -160,7 +160,7 @@ def open_piece(sealed: bytes, key: bytes, *, segment: int, first: int) -> Conten
     fields = [body.fields[count - 1] for count in accumulate(body.are_new)]
     leaves = [None if own.salts else below[at] for own, at in zip(fields, accumulate(body.leaf_steps), strict=True)]
     return Contents(
-        list(map(SegmentRecord, accumulate(body.number_steps), fields, leaves, strict=False)), body.former_parties
+        list(map(SegmentRecord, accumulate(body.number_steps), fields, leaves, strict=True)), body.former_parties
     )
 
 

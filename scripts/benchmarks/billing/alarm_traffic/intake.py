@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from http import HTTPStatus
-from itertools import count
+from itertools import batched, count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
@@ -79,8 +79,8 @@ class _Service:
     def post(self, calls: Sequence[Call]) -> None:
         cdrs, token = [cdr for call in calls for cdr in self._cdrs(call)], self._carrier.read_admin_token()
         with closing(AgentConnection(self._carrier.agent_url, "kamailio", token)) as post:
-            for first in range(0, len(cdrs), POST_CALLS):
-                answer = post(json.dumps(cdrs[first : first + POST_CALLS]).encode(), "application/json")
+            for batch in batched(cdrs, POST_CALLS, strict=False):
+                answer = post(json.dumps(batch).encode(), "application/json")
                 if answer.status != HTTPStatus.ACCEPTED:
                     raise RuntimeError(f"the intake responded with {answer}")
 

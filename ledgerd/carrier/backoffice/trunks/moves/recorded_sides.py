@@ -4,7 +4,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
-from itertools import chain
+from itertools import batched, chain
 from operator import attrgetter
 from sys import intern
 from typing import Any, Final, NamedTuple
@@ -265,8 +265,7 @@ def read_records(
             each.place: each.record_key for each in read_moved_records(follower.settlement.journal_of(partner), days)
         }
     with vaults_of(runner, agent.vault, partner) as vaults:
-        for first in range(0, len(sides), _BATCH_SIZE):
-            batch = sides[first : first + _BATCH_SIZE]
+        for batch in batched(sides, _BATCH_SIZE, strict=False):
             stored = dict[bytes, tuple[str, dict[str, bytes]]]()
             for vault in vaults:
                 wanted = {keys[side.place] for side in batch if side.place in keys} - stored.keys()

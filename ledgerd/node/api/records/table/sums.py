@@ -8,6 +8,7 @@ Source: docs/settle/records.md, "Figures".
 
 import secrets
 from collections.abc import Iterator, Sequence
+from itertools import batched
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
@@ -209,10 +210,8 @@ def sums_without(session: Session, dropped: Sequence[RecordFile]) -> tuple[list[
                 added += _write(session, rest, width_ms, is_compacted=file.is_compacted)
     kept = snapshot.between(0, hour_end_ms, above=dropped[-1].last_height)
     where = Condition(f"setup_ms < {hour_end_ms} AND position < {(summed_height + 1) << BLOCK_BITS}", ())
-    for start in range(0, len(kept), FILE_BATCH_SIZE):
-        added += _write(
-            session, f"({_records_sql(session, kept[start : start + FILE_BATCH_SIZE], where).sql})", HOUR_MS
-        )
+    for batch in batched(kept, FILE_BATCH_SIZE, strict=False):
+        added += _write(session, f"({_records_sql(session, batch, where).sql})", HOUR_MS)
     remaining = [file for file in snapshot.sums if file not in removed]
     if hourly := _overlapping([*remaining, *added], HOUR_MS, 0, day_end_ms):
         added += _write(session, f"(FROM {session.verified_source(hourly)} WHERE start_ms < {day_end_ms})", DAY_MS)

@@ -122,7 +122,8 @@ def test_a_request_must_say_what_its_standby_reads():
     request = {"step": "stop", "sequence": 1, "copied_ms": 2}
     with pytest.raises(msgspec.ValidationError, match="receiver"):
         msgspec.convert(request, StandbyRequest)
-    assert msgspec.to_builtins(StandbyRequest(**request, receiver=Receiver()))["receiver"]["reads_compressed"]
+    of_release_1_9 = request | {"receiver": {"reads_compressed": True}}
+    assert msgspec.convert(of_release_1_9, StandbyRequest).receiver == Receiver()
 
 
 def test_large_database_delays_nothing_and_arrives_whole(link):
