@@ -106,6 +106,7 @@ def reroute(
 
     from ledger.errors import ConfigError
     from ledgerd.carrier.billing.corrections.rerouting import find_rerouting, preview_rerouting, send_rerouting
+    from ledgerd.carrier.service.router_client import RouterClient
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
@@ -115,12 +116,13 @@ def reroute(
     days = parse_period_days(period)
     settlement = at.open()
     token = read_token("", agent_token_file)
+    router = RouterClient(settlement)
     with open_tables(at.folder, settlement) as tables:
-        found = find_rerouting(settlement, tables, [Client(url, token) for url in agent], partner, days)
+        found = find_rerouting(settlement, tables, [Client(url, token) for url in agent], partner, days, router=router)
     if is_dry:
-        view = preview_rerouting(settlement, found)
+        view = preview_rerouting(router, found)
     else:
-        view = send_rerouting(settlement, found, reason=reason, actor=current_user())
+        view = send_rerouting(settlement, router, found, reason=reason, actor=current_user())
     if at.as_json:
         print_json(msgspec.to_builtins(view))
         return

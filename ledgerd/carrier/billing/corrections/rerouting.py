@@ -4,47 +4,39 @@ Source: docs/settle/balances.md, "Correct your trunks".
 """
 
 from collections import Counter
-from collections.abc import Sequence
-from dataclasses import dataclass, field
-from http import HTTPStatus
-from itertools import groupby, islice
-from typing import Final
-
-import msgspec
-from msgspec.structs import replace
+from collections.abc import Iterator, Sequence
+from itertools import batched, groupby
+from typing import Final, Protocol
 
 from ledger.errors import ConfigError
 from ledger.partner_references import secret_at
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.carrier.billing.corrections.corrections import ChangedRecord, check_size, normalize_reason, send_changes
+from ledgerd.carrier.billing.corrections.corrections import check_size, normalize_reason, send_changes
 from ledgerd.carrier.billing.corrections.open_reroutings import OpenRerouting, resumable
-from ledgerd.carrier.billing.corrections.reassignment import number_key_of, read_own_records
+from ledgerd.carrier.billing.corrections.reassignment import read_own_records
+from ledgerd.carrier.billing.corrections.trunk_changes import ComparedRecord, Rerouting, recorded_call
 from ledgerd.carrier.billing.formats.account_parts import CorrectionKind
 from ledgerd.carrier.billing.legs.agent_queries import AgentQueries
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
-from ledgerd.carrier.billing.legs.called_numbers import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.billing.legs.leg_table import LEGS
-from ledgerd.carrier.billing.legs.partner_records import RecordToMatch
 from ledgerd.carrier.billing.postings.views import ReroutingView, StrandedCalls
 from ledgerd.carrier.billing.statements.account_log import AccountLog
 from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.billing.sums.account_calls import read_calendar, units_sql
-from ledgerd.carrier.billing.terms.correction_history import DIRECTIONS
-from ledgerd.carrier.billing.terms.partner_terms import Amendment, PartnerTerms
+from ledgerd.carrier.billing.terms.partner_terms import PartnerTerms
 from ledgerd.carrier.mediation.routed_calls.withdrawn_calls import (
     RELEASED_CALLS_MAX,
     TO_PARTNER,
     Fate,
     Release,
-    WithdrawnCall,
 )
-from ledgerd.carrier.mediation.router.route_corrections import RecordedCall, RouteQuery, RouteState
+from ledgerd.carrier.mediation.router.route_corrections import RouteQuery, RouteState
 from ledgerd.rating.money import format_total
 from ledgerd.rating.periods import Days, format_period
 from ledgerd.records.vault.call_destinations import CALLS_MAX
-from ledgerd.remote import ApiFault, Client
+from ledgerd.remote import Client
 
 _IF_UNCHANGED: Final = (
     "Correct the trunks first. If a trunk was assigned to your own name, or to the partner at the other side of its "
@@ -68,61 +60,14 @@ _STRANDED: Final[dict[Fate, str]] = {
 }
 
 
-@dataclass(slots=True)
-class Rerouting:
-    """What the present trunks change about the calls of a period with a partner."""
+class CallRouter(Protocol):
+    """What the carrier's service knows of calls beyond one account. Both methods raise LedgerError."""
 
-    partner: str
-    days: Days
-    changes: dict[CorrectionKind, list[ChangedRecord]] = field(default_factory=dict)
-    withdrawn: list[WithdrawnCall] = field(default_factory=list)
-    turned: list[WithdrawnCall] = field(default_factory=list)
-    """The calls that get the other direction, so that another partner may get the side that they had."""
-    earlier: list[WithdrawnCall] = field(default_factory=list)
-    """The calls that were withdrawn before. The carrier's service knows whether they have to move again."""
-    erased: int = 0
-    """How many answered calls with the partner have no CDR to compare with the trunks."""
-    outdated: list[RecordedCall] = field(default_factory=list)
-    """The calls that get another product or number."""
-    repriced: int = 0
-    """How many of them keep their direction. A correction that confirms it has them priced again."""
-    withdrawn_amounts: dict[str, str] = field(default_factory=dict)
-    """By currency."""
+    def check_routes(self, query: RouteQuery) -> list[RouteState]:
+        """Return the state of each call's route, and correct the outdated ones if the query says so."""
 
-    def compare(
-        self,
-        record: RecordToMatch,
-        routed: HashedCalledNumber,
-        present: HashedCalledNumber,
-        *,
-        state: RouteState,
-        amendment: Amendment | None,
-        block_ms: int = 0,
-    ) -> None:
-        """Add what the present trunks change about a record."""
-        change = _change_of(record, routed, present, amendment)
-        call = replace(_withdrawn_call(record, routed, present), block_ms=block_ms)
-        if change is not None and change[0] is CorrectionKind.WITHDRAW:
-            self.withdrawn.append(call)
-        elif amendment is not None and amendment.talk_ms == 0:
-            if present.is_elsewhere or _matches_partner(present):
-                self.earlier.append(replace(call, standing="elsewhere" if present.is_elsewhere else "returns"))
-        elif record.partner and record.talk_ms and {call.direction, call.new_direction} == set(DIRECTIONS):
-            self.turned.append(replace(call, standing="turns"))
-        # An interrupted command may have stored a route without sending its correction.
-        is_outdated = state == "outdated" or (state == "corrected" and amendment is None)
-        if record.talk_ms and is_outdated and _matches_partner(present):
-            self.outdated.append(_recorded_call(record))
-            self.repriced += change is None
-            change = change or (CorrectionKind.REDIRECT, DIRECTIONS.index(present.direction(record.leg)[0]))
-        if change is not None:
-            self.changes.setdefault(change[0], []).append(ChangedRecord(record.place, record.start_ms, change[1]))
-        elif present.is_erased and record.partner and record.talk_ms:
-            self.erased += 1
-
-    def count(self, kind: CorrectionKind) -> int:
-        """Return how many records get a kind of correction."""
-        return len(self.changes.get(kind, ()))
+    def release(self, release: Release) -> Counter[str]:
+        """Pass calls on to the partners that have their trunks now; return their numbers by fate."""
 
 
 def find_rerouting(
@@ -132,6 +77,7 @@ def find_rerouting(
     partner: str,
     days: Days,
     *,
+    router: CallRouter,
     may_be_empty: bool = False,
 ) -> Rerouting:
     """Return the corrections that the present trunks call for. A call whose trunk was only removed needs none.
@@ -140,155 +86,108 @@ def find_rerouting(
     """
     log.check_member(partner)
     calendar = read_calendar(tables, partner)
-    links = log.key_store.read_reference_keys()
-    from_ms = calendar.start_ms(days[0])
-    until_ms = calendar.start_ms(days[1] + 1)
-    starts = log.read_terms(links).starts(links)
-    amendments = log.read_corrections(partner).amendments()
-    directions = {place: amendment.direction for (is_ours, place), amendment in amendments.items() if is_ours}
-    days_in_utc = from_ms // DAY_MS, (until_ms - 1) // DAY_MS
-    records = (
-        (record._replace(key_number=0, settled_direction=directions.get(record.place, "")), block_ms)
-        for record, names_partner, block_ms in read_own_records(log, days_in_utc, partner)
-        if from_ms <= record.start_ms < until_ms
-        and (record.partner == partner if names_partner else not record.partner)
-        and secret_at(links, starts, partner, record.start_ms) is not None
-    )
+    span_ms = range(calendar.start_ms(days[0]), calendar.start_ms(days[1] + 1))
     found = Rerouting(partner, days)
-    terms = PartnerTerms(partner, 0)
-    as_routed = AgentQueries(agents)
-    by_trunks = AgentQueries(agents, recognise=True)
-    while batch := list(islice(records, CALLS_MAX)):
-        for is_named, group in groupby(batch, lambda pair: bool(pair[0].partner)):
-            alike, blocks_ms = zip(*group, strict=True)
-            present = by_trunks.look_up_numbers(terms, alike)
-            routed = as_routed.look_up_numbers(terms, alike) if is_named else present
-            states = _query_routes(log, RouteQuery.of(partner, list(map(_recorded_call, alike))))
-            for record, before, now, state, block_ms in zip(alike, routed, present, states, blocks_ms, strict=True):
-                amendment = amendments.get((True, record.place))
-                found.compare(record, before, now, state=state, amendment=amendment, block_ms=block_ms)
-        check_size(sum(map(len, found.changes.values())) or 1)
-    if not (found.changes or may_be_empty or _release(log, found).keys() - {"unchanged"}):
+    for batch in _compare_records(log, agents, router, partner, span_ms):
+        for compared in batch:
+            found.add(compared)
+        check_size(found.count() or 1)
+
+    if not (found.changes or may_be_empty or _release(router, found).keys() - {"unchanged"}):
         what = f"the current trunks do not change any call with {partner}"
         hint = _describe("erased", found.erased, partner).text if found.erased else _IF_UNCHANGED
         raise ConfigError(what, where=format_period(days), hint=hint)
     if found.withdrawn and isinstance(log, OwnAccountLog):
-        query = f"""SELECT currency, {units_sql("sum(price)")} FROM {LEGS} WHERE partner = ? AND start_ms >= ?
-            AND start_ms < ? AND price IS NOT NULL AND place IN (SELECT unnest(string_split(?, ' ')))
-            GROUP BY 1"""
-        places = " ".join(call.place for call in found.withdrawn)
-        with reading_errors():
-            rows = tables.fetch_rows(query, [partner, from_ms, until_ms, places])
-        found.withdrawn_amounts = {currency: format_total(units) for currency, units in rows}
+        found.withdrawn_amounts = _sum_withdrawn(tables, found, span_ms)
     return found
 
 
-def _query_routes(log: AccountLog, query: RouteQuery) -> list[RouteState]:
-    """Ask the carrier's service about the routes of calls. A standalone agent has no products or number formats."""
-    client = log.signer.clients[0]
-    body = msgspec.json.encode(query)
-    try:
-        states: list[RouteState] = client.post("/v1/reconciliation/routes", body, content_type="application/json")[
-            "states"
-        ]
-    except ApiFault as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        return ["current"] * len(query.record_keys)
-    return states
-
-
-def _recorded_call(record: RecordToMatch) -> RecordedCall:
-    return RecordedCall(record.record_key, record.start_ms, record.settled_direction)
-
-
-def _withdrawn_call(record: RecordToMatch, routed: HashedCalledNumber, present: HashedCalledNumber) -> WithdrawnCall:
-    return WithdrawnCall(
-        record_key=record.record_key,
-        setup_ms=record.start_ms,
-        talk_ms=record.talk_ms,
-        place=record.place,
-        direction=record.settled_direction or _confirmed_direction(record, routed),
-        new_direction=_confirmed_direction(record, present) if _matches_partner(present) else "",
+def _compare_records(
+    log: AccountLog, agents: Sequence[Client], router: CallRouter, partner: str, span_ms: range
+) -> Iterator[list[ComparedRecord]]:
+    """Yield in batches our records that name the partner or nobody, with what the trunks say about them."""
+    links = log.key_store.read_reference_keys()
+    starts = log.read_terms(links).starts(links)
+    amendments = log.read_corrections(partner).amendments()
+    directions = {place: amendment.direction for (is_ours, place), amendment in amendments.items() if is_ours}
+    days_in_utc = span_ms.start // DAY_MS, (span_ms.stop - 1) // DAY_MS
+    records = (
+        (record._replace(key_number=0, settled_direction=directions.get(record.place, "")), block_ms)
+        for record, names_partner, block_ms in read_own_records(log, days_in_utc, partner)
+        if record.start_ms in span_ms
+        and (record.partner == partner if names_partner else not record.partner)
+        and secret_at(links, starts, partner, record.start_ms) is not None
     )
 
-
-def _confirmed_direction(record: RecordToMatch, number: HashedCalledNumber) -> str:
-    direction, is_assumed = number.direction(record.leg)
-    return "" if is_assumed else direction
-
-
-def _matches_partner(present: HashedCalledNumber) -> bool:
-    return present != UNKNOWN_NUMBER and not (present.is_elsewhere or present.is_unassigned or present.is_erased)
-
-
-def _change_of(
-    record: RecordToMatch, routed: HashedCalledNumber, present: HashedCalledNumber, amendment: Amendment | None
-) -> tuple[CorrectionKind, int] | None:
-    """Return the kind and value of a record's correction; None if it needs none."""
-    if not record.partner:
-        return (CorrectionKind.REASSIGN, number_key_of(record, present)) if present.is_recognised else None
-    if present.is_elsewhere:
-        talk_ms = record.talk_ms if amendment is None or amendment.talk_ms is None else amendment.talk_ms
-        return (CorrectionKind.WITHDRAW, talk_ms) if talk_ms else None
-    direction, is_assumed = present.direction(record.leg)
-    if present == UNKNOWN_NUMBER or present.is_unassigned or is_assumed:
-        return None
-    before = (amendment.direction, False) if amendment and amendment.direction else routed.direction(record.leg)
-    return None if before == (direction, False) else (CorrectionKind.REDIRECT, DIRECTIONS.index(direction))
+    terms = PartnerTerms(partner, 0)
+    as_routed = AgentQueries(agents)
+    by_trunks = AgentQueries(agents, recognise=True)
+    for batch in batched(records, CALLS_MAX, strict=False):
+        compared: list[ComparedRecord] = []
+        for is_named, group in groupby(batch, lambda pair: bool(pair[0].partner)):
+            alike, blocks_ms = zip(*group, strict=True)
+            present = by_trunks.look_up_numbers(terms, alike)
+            routed = as_routed.look_up_numbers(terms, alike) if is_named else present
+            states = router.check_routes(RouteQuery.of(partner, list(map(recorded_call, alike))))
+            amended = [amendments.get((True, record.place)) for record in alike]
+            compared += map(ComparedRecord, alike, routed, present, states, amended, blocks_ms, strict=True)
+        yield compared
 
 
-def preview_rerouting(log: AccountLog, found: Rerouting) -> ReroutingView:
+def _sum_withdrawn(tables: DatabaseReader, found: Rerouting, span_ms: range) -> dict[str, str]:
+    """Return the price of the withdrawn calls by currency."""
+    query = f"""SELECT currency, {units_sql("sum(price)")} FROM {LEGS} WHERE partner = ? AND start_ms >= ?
+        AND start_ms < ? AND price IS NOT NULL AND place IN (SELECT unnest(string_split(?, ' ')))
+        GROUP BY 1"""
+    places = " ".join(call.place for call in found.withdrawn)
+    with reading_errors():
+        rows = tables.fetch_rows(query, [found.partner, span_ms.start, span_ms.stop, places])
+    return {currency: format_total(units) for currency, units in rows}
+
+
+def preview_rerouting(router: CallRouter, found: Rerouting) -> ReroutingView:
     """Return what ``send_rerouting`` would do. Raises LedgerError."""
-    return _make_view(found, _release(log, found))
+    return _make_view(found, _release(router, found))
 
 
-def send_rerouting(log: AccountLog, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
+def send_rerouting(log: AccountLog, router: CallRouter, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
     """Pass the withdrawn calls on to their new partners, and send the corrections. Raises LedgerError."""
     normalize_reason(reason)
-    calls = sum(map(len, found.changes.values())) + len(found.earlier)
+    calls = found.count() + len(found.earlier)
     decision = OpenRerouting(
         partner=found.partner, days=found.days, reason=reason, actor=actor, began_ms=now_ms(), calls=calls
     )
     with resumable(log, decision):
-        return _take_steps(log, found, reason=reason, actor=actor)
+        return _take_steps(log, router, found, reason=reason, actor=actor)
 
 
-def resume_rerouting(log: OwnAccountLog, tables: DatabaseReader, decision: OpenRerouting) -> ReroutingView:
+def resume_rerouting(
+    log: OwnAccountLog, tables: DatabaseReader, router: CallRouter, decision: OpenRerouting
+) -> ReroutingView:
     """Take the steps that an interrupted command has left. Raises LedgerError."""
     assert log.final_records.agents is not None
     agents = log.final_records.agents.agents
-    found = find_rerouting(log, tables, agents, decision.partner, decision.days, may_be_empty=True)
-    return _take_steps(log, found, reason=decision.reason, actor=decision.actor)
+    found = find_rerouting(log, tables, agents, decision.partner, decision.days, router=router, may_be_empty=True)
+    return _take_steps(log, router, found, reason=decision.reason, actor=decision.actor)
 
 
-def _take_steps(log: AccountLog, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
+def _take_steps(log: AccountLog, router: CallRouter, found: Rerouting, *, reason: str, actor: str) -> ReroutingView:
     # The corrections come last: until then, a repetition finds the same calls.
-    view = _make_view(found, _release(log, found, is_preview=False, reason=reason, actor=actor))
-    for first in range(0, len(found.outdated), CALLS_MAX):
-        _query_routes(log, RouteQuery.of(found.partner, found.outdated[first : first + CALLS_MAX], store=True))
+    view = _make_view(found, _release(router, found, is_preview=False, reason=reason, actor=actor))
+    for batch in batched(found.outdated, CALLS_MAX, strict=False):
+        router.check_routes(RouteQuery.of(found.partner, batch, store=True))
     if found.changes:
         view.corrections.extend(send_changes(log, found.partner, found.changes, reason=reason, actor=actor))
     return view
 
 
 def _release(
-    log: AccountLog, found: Rerouting, *, is_preview: bool = True, reason: str = "", actor: str = ""
+    router: CallRouter, found: Rerouting, *, is_preview: bool = True, reason: str = "", actor: str = ""
 ) -> Counter[str]:
-    """Ask the carrier's service to pass the withdrawn calls on; return their numbers by fate."""
+    """Have the router pass the withdrawn calls on; return their numbers by fate."""
     fates = Counter[str]()
-    client = log.signer.clients[0]
-    calls = found.withdrawn + found.turned + found.earlier
-    for first in range(0, len(calls), RELEASED_CALLS_MAX):
-        batch = calls[first : first + RELEASED_CALLS_MAX]
-        release = Release(found.partner, batch, is_preview, reason=reason, actor=actor)
-        body = msgspec.json.encode(release)
-        try:
-            fates.update(client.post("/v1/reconciliation/release", body, content_type="application/json"))
-        except ApiFault as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            fates.update("standalone" if call.standing == "leaves" else "unchanged" for call in batch)
+    for batch in batched(found.withdrawn + found.turned + found.earlier, RELEASED_CALLS_MAX, strict=False):
+        fates.update(router.release(Release(found.partner, list(batch), is_preview, reason=reason, actor=actor)))
     return fates
 
 

@@ -1,4 +1,8 @@
-"""The SQL that finds the two legs of each transit call. Nearly all pair by their call's ID; the rest is for the others.
+"""The SQL that finds the two legs of each transit call. Nearly all pair by their call's ID.
+
+Five steps follow each other, from the strongest evidence to the weakest: ``by_id``, ``by_key``, ``by_times``,
+``by_place`` and ``by_end``. Each takes the legs that the earlier ones have left, and gives the numbers ``sold`` and
+``bought`` of its pairs.
 
 Source: docs/settle/traffic.md, "What is counted".
 """
@@ -21,58 +25,92 @@ _IS_CANDIDATE: Final = "NOT is_failover AND NOT is_withdrawn"
 _ARE_OPPOSITE: Final = "a.direction = 'incoming' AND b.direction = 'outgoing'"
 _MAY_SHARE_CDR: Final = "(a.call_id IS NULL OR b.call_id IS NULL)"
 """For legs that have not been paired by their IDs. Those of separate CDRs need a called number in common."""
-_BY_ID: Final = f"""by_id AS MATERIALIZED (
+
+
+def pairs_sql(*, with_shifted: bool) -> str:
+    """Return common table expressions that pair the rows of ``leg``.
+
+    The last is ``pair``. It has the numbers ``sold`` and ``bought``, and ``is_separate`` if each leg has its own CDR.
+    ``single`` has the legs that may be paired in that way.
+
+    Args:
+        with_shifted: also pair the legs of one CDR whose starts differ, because a time shift has corrected one of
+            them. Otherwise, only legs within ``2 * SETUP_MS_MAX`` of a leg's start can affect how it is paired.
+    """
+    within = "" if with_shifted else "start_ms,"
+    steps = _by_id(within), _by_key(within), _by_times(), _by_place(), _by_end()
+    return f"""{", ".join(steps)}, pair AS MATERIALIZED (
+        SELECT *, false AS is_separate FROM (FROM by_id UNION ALL FROM by_key UNION ALL FROM by_times
+            UNION ALL FROM by_place)
+        UNION ALL SELECT *, true FROM by_end
+    )"""
+
+
+def _by_id(within: str) -> str:
+    """Pair the legs of an ID that has exactly one in each direction. within: columns that both legs must share."""
+    return f"""by_id AS MATERIALIZED (
         SELECT min(if(direction = 'incoming', number, NULL)) AS sold,
             min(if(direction = 'outgoing', number, NULL)) AS bought
-        FROM leg WHERE {_IS_CANDIDATE} AND call_id IS NOT NULL GROUP BY {{start}} call_id
+        FROM leg WHERE {_IS_CANDIDATE} AND call_id IS NOT NULL GROUP BY {within} call_id
         HAVING count(*) = 2 AND sold IS NOT NULL AND bought IS NOT NULL
     )"""
-# A call that passes twice has one ID for four legs. Without an ID, simultaneous calls to neighbouring numbers may have
-# the same key. Such legs are paired by their other facts, and then in the order of their records.
-_BY_KEY: Final = f"""ranked AS MATERIALIZED (
+
+
+def _by_key(within: str) -> str:
+    """Pair legs with the same ID or key by their other facts, and then in the order of their records.
+
+    A call that passes twice has one ID for four legs. Without an ID, simultaneous calls to neighbouring numbers may
+    have the same key.
+    """
+    return f"""ranked AS MATERIALIZED (
         SELECT *, row_number() OVER (
-                PARTITION BY {{start}} pair_key, direction
+                PARTITION BY {within} pair_key, direction
                 ORDER BY span_ms DESC, sip_code, post_dial_ms, tx, index, number
             ) AS rank
         FROM (
             SELECT *, CASE WHEN call_id IS NOT NULL AND min(direction) OVER same_id <> max(direction) OVER same_id
                 THEN -1 - call_id ELSE transit_key END AS pair_key
-            FROM leg ANTI JOIN (SELECT unnest([sold, bought]) AS number FROM by_id) paired USING (number)
-            WHERE {_IS_CANDIDATE} WINDOW same_id AS (PARTITION BY {{start}} call_id))
+            FROM {_unpaired("leg", "by_id")}
+            WHERE {_IS_CANDIDATE} WINDOW same_id AS (PARTITION BY {within} call_id))
     ), by_key AS MATERIALIZED (
-        SELECT a.number AS sold, b.number AS bought FROM ranked a JOIN ranked b USING ({{start}} pair_key, rank)
+        SELECT a.number AS sold, b.number AS bought FROM ranked a JOIN ranked b USING ({within} pair_key, rank)
         WHERE {_ARE_OPPOSITE}
     )"""
 
 
-def _unpaired_sql(legs: str, pairs: str) -> str:
-    return f"{legs} ANTI JOIN (SELECT unnest([sold, bought]) AS number FROM {pairs}) paired USING (number)"
-
-
-# A leg whose number is unknown has no key in common with its other side.
-_BY_TIMES: Final = f"""keyless AS MATERIALIZED (
+def _by_times() -> str:
+    """Pair legs with the same start and seconds if the number of one is unknown, so that they share no key."""
+    return f"""keyless AS MATERIALIZED (
         SELECT *, row_number() OVER (
                 PARTITION BY start_ms, seconds, direction
                 ORDER BY is_unknown DESC, call_id IS NOT NULL, tx, index, number
             ) AS turn
-        FROM {_unpaired_sql("ranked", "by_key")}
+        FROM {_unpaired("ranked", "by_key")}
     ), by_times AS MATERIALIZED (
         SELECT a.number AS sold, b.number AS bought FROM keyless a JOIN keyless b USING (start_ms, seconds, turn)
         WHERE {_ARE_OPPOSITE} AND {_MAY_SHARE_CDR} AND (a.is_unknown OR b.is_unknown)
     )"""
-# Neither has a leg whose number was translated.
-_BY_PLACE: Final = f"""by_place AS MATERIALIZED (
-        WITH rest AS MATERIALIZED (FROM {_unpaired_sql("keyless", "by_times")})
+
+
+def _by_place() -> str:
+    """Pair neighbours in a transaction that have the same times. A translated number gives them different keys."""
+    return f"""by_place AS MATERIALIZED (
+        WITH rest AS MATERIALIZED (FROM {_unpaired("keyless", "by_times")})
         SELECT a.number AS sold, b.number AS bought FROM rest a JOIN rest b USING (tx, start_ms, span_ms)
         WHERE {_ARE_OPPOSITE} AND {_MAY_SHARE_CDR} AND b.index = a.index + 1
     )"""
-# Legs with separate CDRs are paired if each is the other's closest, and in order if they have equal times.
-# A correction changes a leg's seconds, but not its recorded end.
-_BY_END: Final = f"""single AS MATERIALIZED (
+
+
+def _by_end() -> str:
+    """Pair legs with separate CDRs if each ends closest to the other, and in order if they have equal times.
+
+    A correction changes a leg's seconds, but not its recorded end.
+    """
+    return f"""single AS MATERIALIZED (
         SELECT number, direction, block, start_ms, seconds, is_corrected, tx, index,
             start_ms + coalesce(span_ms, 0) AS end_ms,
             row_number() OVER (PARTITION BY block, direction, start_ms, span_ms, seconds ORDER BY tx, index) AS turn
-        FROM {_unpaired_sql("keyless", "(FROM by_times UNION ALL FROM by_place)")} WHERE block IS NOT NULL
+        FROM {_unpaired("keyless", "(FROM by_times UNION ALL FROM by_place)")} WHERE block IS NOT NULL
     ), by_end AS (
         SELECT sold, bought FROM (
             SELECT a.number AS sold, b.number AS bought,
@@ -88,19 +126,5 @@ _BY_END: Final = f"""single AS MATERIALIZED (
     )"""
 
 
-def pairs_sql(*, with_shifted: bool) -> str:
-    """Return common table expressions that pair the rows of ``leg``.
-
-    The last is ``pair``. It has the numbers ``sold`` and ``bought``, and ``is_separate`` if each leg has its own CDR.
-    ``single`` has the legs that may be paired in that way.
-
-    Args:
-        with_shifted: also pair the legs of one CDR whose starts differ, because a time shift has corrected one of
-            them. Otherwise, only legs within ``2 * SETUP_MS_MAX`` of a leg's start can affect how it is paired.
-    """
-    steps = f"{_BY_ID}, {_BY_KEY}, {_BY_TIMES}, {_BY_PLACE}, {_BY_END}"
-    return f"""{steps.replace("{start}", "" if with_shifted else "start_ms,")}, pair AS MATERIALIZED (
-        SELECT *, false AS is_separate FROM (FROM by_id UNION ALL FROM by_key UNION ALL FROM by_times
-            UNION ALL FROM by_place)
-        UNION ALL SELECT *, true FROM by_end
-    )"""
+def _unpaired(legs: str, pairs: str) -> str:
+    return f"{legs} ANTI JOIN (SELECT unnest([sold, bought]) AS number FROM {pairs}) paired USING (number)"

@@ -27,6 +27,7 @@ from ledgerd.carrier.billing.statements.account_log import AccountLog
 from ledgerd.carrier.service.account_api.page_errors import NoSuchObject
 from ledgerd.carrier.service.account_api.page_requests import Upload, WebPageRequest
 from ledgerd.carrier.service.account_api.stated_balances import StatedBalance, send_or_agree_to_statement
+from ledgerd.carrier.service.router_client import RouterClient
 from ledgerd.carrier.settlement.agreements.rates import NoticeDetails, describe_notice, draft_notice, send_notice
 from ledgerd.carrier.settlement.calls.disputed_calls import CallFilter
 from ledgerd.carrier.settlement.disputes.disputes import Dispute, answer_dispute, open_dispute
@@ -115,17 +116,19 @@ def reroute(
 ) -> ReroutingView:
     """Apply the current trunks to the calls of a period, or only count them."""
     assert request.reroute is not None
+    router = RouterClient(settlement)
     found = find_rerouting(
         settlement,
         tables,
         agents.agents,
         request.reroute.partner,
         request.days,
+        router=router,
         may_be_empty=request.reroute.may_be_empty,
     )
     if request.reroute.is_preview:
-        return preview_rerouting(settlement, found)
-    return send_rerouting(settlement, found, reason=request.reroute.reason, actor=request.actor)
+        return preview_rerouting(router, found)
+    return send_rerouting(settlement, router, found, reason=request.reroute.reason, actor=request.actor)
 
 
 def _change_note(settlement: AccountLog, _tables: DatabaseReader, request: WebPageRequest) -> NoteView:

@@ -15,6 +15,7 @@ from ledgerd.carrier.billing.statements.own_account_log import OwnAccountLog
 from ledgerd.carrier.installation.reconciliation import Size
 from ledgerd.carrier.service.carrier_service import CarrierService
 from ledgerd.carrier.service.chain_calls import PASSING_MS
+from ledgerd.carrier.service.router_client import RouterClient
 
 
 def open_reroutings(service: CarrierService) -> OpenReroutings:
@@ -38,7 +39,9 @@ def resume_interrupted(service: CarrierService) -> None:
             if decision.reassigned:
                 reassign_records(own.settlement, decision)
             else:
-                for calls in resume_rerouting(own.settlement, own.tables, decision).stranded:
+                for calls in resume_rerouting(
+                    own.settlement, own.tables, RouterClient(own.settlement), decision
+                ).stranded:
                     log.warning("moving calls failed", partner=decision.partner, error=calls.text)
         except LedgerError as error:
             log.warning("moving calls failed", partner=decision.partner, error=error.sentence())

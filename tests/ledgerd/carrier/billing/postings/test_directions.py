@@ -20,6 +20,7 @@ from ledgerd.carrier.billing.postings.views import DOUBT_KINDS, Gap, Payment
 from ledgerd.carrier.billing.statements.account_views import read_account, review_statement
 from ledgerd.carrier.billing.sums.account_calls import read_gaps
 from ledgerd.carrier.mediation.routed_calls.table import ChainReferences
+from ledgerd.carrier.service.router_client import RouterClient
 from ledgerd.cdr.trunks.call_sides import CallSides
 from ledgerd.rating.periods import parse_period_days
 from ledgerd.records.partners.partner_references import PartnerReferences, parse_partners
@@ -97,8 +98,9 @@ class Traffic:
                 self.reroute(one)
 
     def reroute(self, one: Carrier) -> None:
-        found = find_rerouting(one.client, one.tables, [one], one.partner, parse_period_days("2027-01"))
-        send_rerouting(one.client, found, reason="The trunk was wrong", actor="")
+        router = RouterClient(one.client)
+        found = find_rerouting(one.client, one.tables, [one], one.partner, parse_period_days("2027-01"), router=router)
+        send_rerouting(one.client, router, found, reason="The trunk was wrong", actor="")
         sync(self.pair)
 
     def is_right(self, one: Carrier) -> bool:
