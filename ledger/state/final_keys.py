@@ -7,8 +7,6 @@ Each setup minute is in one of three forms:
 - only the rows that its blocks wrote, if it has few keys or has no pages, as after a snapshot.
 
 Python hashes byte strings with a secret of the process, so nobody can choose record keys that collide.
-
-Source: docs/develop/architecture.md, "Records that count".
 """
 
 from collections import OrderedDict

@@ -6,6 +6,9 @@ Whatever is deleted or closed by its age goes by ``confirmed_ms``, because that 
 
 A carrier's service also reads the wall clock through ``STEP_GUARD``. Hundreds of its decisions depend on the date, from
 expired tokens to monthly fees, so a far step is kept from all of them here, and not at each of them.
+
+Read the time with ``now_ms``, and not with ``time.time``. Sealing a block asks
+``SigningPermissions.is_time_confirmed``.
 """
 
 import threading

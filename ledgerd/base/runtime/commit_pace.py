@@ -1,6 +1,8 @@
 """Spaces the commits of a stage, so that steady traffic shares their fixed cost. No I/O.
 
-Source: docs/develop/architecture.md, "Commits in groups".
+A commit costs about as much for one call as for a hundred, so under steady traffic the router and settlement each
+commit every five seconds, or every ten while the groups are small, and the stages between them follow. A backlog, an
+emergency call, an erasure and a request that waits for its result end the delay.
 """
 
 from typing import Final

@@ -2,6 +2,13 @@
 
 Every private key and secret passes through here, which encrypts it in a protected directory.
 
+A test finds modules that handle keys in any other way.
+
+``read_key`` may return a key in a hardware token. Such a key has ``is_external`` set, cannot be exported, and gives a
+different signature each time. Its ``sign`` blocks for a limited time and may raise ``SignerUnavailable``. That is a
+``StoreError``, so agents retry it like a failed write, but code that runs in the driver's turn must catch it, or the
+node stops. The engine moves its guard before it signs, so a missed signature is like a lost message.
+
 Source: docs/operate/keys.md, "Keys".
 """
 

@@ -1,6 +1,8 @@
 """Common timers for regular checks, so that a process with many chains wakes up once for all of them.
 
 Resuming a task costs ten times as much as a check that finds nothing to do, and waking up the process more again.
+
+A task that uses ``poll_until`` therefore resumes only when it has work.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """The call service of a node: announces and verifies calls, finds users and detects fraud.
 
-Source: docs/develop/architecture.md, "Calls in a process of their own".
+Source: docs/adr/0040.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """What the call service knows of its node, and the methods with which the two processes call each other.
 
-Source: docs/develop/architecture.md, "Calls in a process of their own".
+Source: docs/adr/0040.
 """
 
 from collections.abc import Callable

@@ -2,6 +2,9 @@
 
 The state has only the present rules. An audit sees every decision, and a node finds the earlier ones by bisection,
 because each header has the ID of the rules in force.
+
+An ID can return, so if the decisions' numbers show that two or more were skipped, a node searches the headers between
+them, once in each run.
 """
 
 from bisect import bisect_left

@@ -1,6 +1,6 @@
 """Connects a node to its call service, which verifies calls and may run in another process.
 
-Source: docs/develop/architecture.md, "Calls in a process of their own".
+Source: docs/adr/0040.
 """
 
 import asyncio

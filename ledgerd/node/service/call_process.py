@@ -3,7 +3,7 @@
 A proxy waits 50 ms for an answer, and a node that accepts records may be busy for longer. Standard input is a socket to
 the node, so this process always ends with the node.
 
-Source: docs/develop/architecture.md, "Calls in a process of their own".
+Source: docs/adr/0040.
 """
 
 import asyncio

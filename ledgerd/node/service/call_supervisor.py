@@ -2,7 +2,7 @@
 
 A new process knows nothing about earlier calls. So for a minute, it tells no other carrier that a call is forged.
 
-Source: docs/develop/architecture.md, "Calls in a process of their own".
+Source: docs/adr/0040.
 """
 
 import asyncio

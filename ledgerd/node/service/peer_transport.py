@@ -1,7 +1,4 @@
-"""Creates a node's connections to its peers, and passes received messages to the node or its call service.
-
-Source: docs/develop/architecture.md, "Pure cores, one driver".
-"""
+"""Creates a node's connections to its peers, and passes received messages to the node or its call service."""
 
 import asyncio
 from collections.abc import Awaitable

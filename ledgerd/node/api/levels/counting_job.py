@@ -6,8 +6,6 @@ Invariants:
   in both directions, so the alerts work at once, while the rest of the month is counted backwards.
 - A thread only reads and counts. The event loop adds the results of a whole round at once, so a request never sees half
   a block, and all pairs that have caught up end at the same block.
-
-Source: docs/develop/architecture.md, "Service levels".
 """
 
 import asyncio
