@@ -8,14 +8,16 @@ Source: docs/spec/protocol.md, "Record identity".
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.block import EMPTY_TOTALS, MosTotal, Totals, is_void
-from ledger.cdr import read_records, record_keys_of_calls
+from ledger.cdr import Leg, read_records, record_keys_of_calls
+from ledger.codec import Bytes16, TimeMs
+from ledger.errors import EncodingError
 from ledger.record_summary import EDGE_MS, totals_of
 from ledger.state.record_index import RecordsOnBranch
 from ledger.state.validation import CheckedTransaction
@@ -39,18 +41,28 @@ class Judgement(NamedTuple):
     totals: Totals
 
 
-class _Identity(msgspec.Struct, array_like=True, gc=False):
+class RecordIdentity(msgspec.Struct, array_like=True, gc=False):
     """The first fields of a record of any version; decoding only these takes a fifth of the time."""
 
     version: int
     service: int
-    leg: int
+    leg: Leg
     party_commitment: msgspec.Raw
-    call_commitment: bytes
-    setup_ms: int
+    call_commitment: Bytes16
+    setup_ms: TimeMs
+    answer_ms: TimeMs
+    end_ms: TimeMs
 
 
-_decode_identity: Final = msgspec.msgpack.Decoder(_Identity).decode
+_decode_identity: Final = msgspec.msgpack.Decoder(RecordIdentity).decode
+
+
+def read_identities(items: Iterable[bytes]) -> list[RecordIdentity]:
+    """Decode the first fields of encoded records, without checking the others. Raises EncodingError."""
+    try:
+        return [*map(_decode_identity, items)]
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError) as error:
+        raise EncodingError(f"invalid record: {error}", where="items") from None
 
 
 def judge_records(tx: CheckedTransaction, seen: RecordsOnBranch, read_items: ReadItems) -> Judgement:
@@ -66,7 +78,7 @@ def judge_records(tx: CheckedTransaction, seen: RecordsOnBranch, read_items: Rea
     if not tx.has_repeats and len(suspects) == count:
         return Judgement(set(range(count)), [], msgspec.structs.replace(EMPTY_TOTALS, void=count))
     items = read_items(tx.tx_id)
-    calls = [*map(_decode_identity, items)]
+    calls = read_identities(items)
     keys = record_keys_of_calls(tx.envelope.member_id, [(call.call_commitment, call.leg) for call in calls])
     if tx.has_repeats:
         suspects.update(key for key, times in Counter(keys).items() if times > 1)

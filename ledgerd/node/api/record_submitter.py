@@ -22,13 +22,14 @@ from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from ledger.cdr import CallRecord, LinkedRecord, StreamRecord, read_record, read_records
+from ledger.cdr import CallRecord, LinkedRecord, StreamRecord, read_record
 from ledger.emergency_priority import is_urgent_record
 from ledger.errors import (
     LedgerError,
     StoreDamaged,
     StoreFull,
 )
+from ledger.state.duplicates import read_identities
 from ledger.storage.durable_files import DISK_FULL_HINT
 from ledger.storage.leveldb import RESERVE_BYTES
 from ledgerd.agent.delivery.delivery import STALL_MS
@@ -177,9 +178,15 @@ class RecordSubmitter:
     def _refusing_repeats(self, incoming: Sequence[IncomingRecord]) -> list[IncomingRecord]:
         """Return the records, with a refusal for each whose call the chain has with a setup in another minute."""
         assert self._node.member_id is not None
-        search = OtherMinutes(self._node.engine, self._node.store, self._node.member_id, self._restored_ms)
+        search = OtherMinutes(
+            self._node.engine,
+            self._node.store,
+            self._node.member_id,
+            key_filter=self._node.pending_key_filter,
+            restored_ms=self._restored_ms,
+        )
         checked = list(incoming)
-        for index in search.find_repeats(read_records([record.item for record in incoming])):
+        for index in search.find_repeats(read_identities(record.item for record in incoming)):
             conflict = ContentConflict(OTHER_SETUP, where="record_key", actual=checked[index].record_key)
             checked[index] = msgspec.structs.replace(checked[index], refusal=conflict, after_conflict=None)
         return checked

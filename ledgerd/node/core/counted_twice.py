@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from ledger.cdr import record_key_of
+from ledger.cdr import record_keys_of_calls
 from ledger.codec import decode_noncanonical
 from ledger.errors import ArchiveUnavailable
 from ledger.state.record_pages import KEY_BYTES, split_keys
@@ -84,9 +84,9 @@ def _read_own_records(store: Store, member_id: str, height: int) -> dict[tuple[b
     with suppress(ArchiveUnavailable):
         for tx_id in read_transaction_ids(store, height):
             raw = store.body(tx_id)
-            for index, record in enumerate(
-                own_records(decode_noncanonical(raw, Transaction), member_id) if raw else ()
-            ):
-                name = record_key_of(member_id, record), record.setup_ms // MINUTE_MS
+            calls = own_records(decode_noncanonical(raw, Transaction), member_id) if raw else []
+            keys = record_keys_of_calls(member_id, [(call.call_commitment, call.leg) for call in calls])
+            for index, (record, key) in enumerate(zip(calls, keys, strict=True)):
+                name = key, record.setup_ms // MINUTE_MS
                 records.setdefault(name, _OwnRecord(f"{tx_id.hex()}/{index}", bool(record.answer_ms)))
     return records

@@ -13,13 +13,17 @@ Source: docs/connect/agent.md, "What delivery promises".
 
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
+from collections.abc import Set as AbstractSet
+from functools import cached_property
 from typing import Final
 
 from consensus.engine import Engine
-from ledger.cdr import CallRecord, read_records, record_keys_of_calls
+from ledger.cdr import record_keys_of_calls
 from ledger.codec import decode_noncanonical
 from ledger.errors import ArchiveUnavailable
+from ledger.state.duplicates import RecordIdentity, read_identities
 from ledger.state.record_pages import KEY_BYTES, has_key, split_keys
+from ledger.state.validation import CheckedTransaction
 from ledger.storage.store import Store
 from ledger.transaction import Kind, Transaction
 from ledger.util.time_units import MINUTE_MS
@@ -37,48 +41,76 @@ _SCANNED_MINUTES: Final = 10
 _LAST_INDEXED_MS: Final = (1 << 31) * MINUTE_MS
 
 
+class PendingKeyFilter:
+    """The record keys of a member's pending transactions, and some that are no longer pending.
+
+    It is kept between requests. Without it, each would go through all pending keys, which slows a busy node further.
+    """
+
+    def __init__(self) -> None:
+        self._keys: set[bytes] = set()
+        self._tx_ids: set[bytes] = set()
+
+    def covering(self, txs: Sequence[CheckedTransaction]) -> AbstractSet[bytes]:
+        """Return a set with at least the keys of these transactions. Later calls remove nothing from it."""
+        # Keys are not removed one by one, because two transactions may have the same.
+        if len(self._keys) > 2 * sum(tx.record_count for tx in txs):
+            self._keys = set()
+            self._tx_ids = set()
+        for tx in txs:
+            if tx.tx_id not in self._tx_ids:
+                self._keys.update(*(group.keys for group in tx.minutes))
+        self._tx_ids = {tx.tx_id for tx in txs}
+        return self._keys
+
+
 class OtherMinutes:
     """Searches the chain and the pool for one request. Use it in the event loop, and do not keep it."""
 
-    def __init__(self, engine: Engine, store: Store, member_id: str, restored_ms: int = 0) -> None:
+    def __init__(
+        self, engine: Engine, store: Store, member_id: str, *, key_filter: PendingKeyFilter, restored_ms: int
+    ) -> None:
         """restored_ms: when the node first ran after a restore; 0 if no CDRs are being resent."""
         self._restored_ms = restored_ms
         self._engine = engine
         self._store = store
         self._member_id = member_id
-        self._pending = defaultdict[int, list[tuple[bytes, frozenset[bytes]]]](list)
-        """By minute, each pending transaction's ID and keys."""
-        for tx in deque(engine.pool, PENDING_SEARCHED_MAX):
-            for group in tx.minutes if tx.envelope.member_id == member_id else ():
-                self._pending[group.minute].append((tx.tx_id, group.keys))
+        latest = deque(engine.pool, PENDING_SEARCHED_MAX)
+        self._pending_txs = [tx for tx in latest if tx.envelope.member_id == member_id]
+        self._maybe_pending = key_filter.covering(self._pending_txs)
         self._answered: dict[bytes, set[tuple[bytes, int]]] = {}
         """By transaction, the key and the minute of each answered call."""
 
-    def find_repeats(self, records: Sequence[CallRecord]) -> list[int]:
+    @cached_property
+    def _pending(self) -> dict[int, list[tuple[bytes, frozenset[bytes]]]]:
+        """Return, by minute, each pending transaction's ID and keys."""
+        pending = defaultdict[int, list[tuple[bytes, frozenset[bytes]]]](list)
+        for tx in self._pending_txs:
+            for group in tx.minutes:
+                pending[group.minute].append((tx.tx_id, group.keys))
+        return pending
+
+    def find_repeats(self, records: Sequence[RecordIdentity]) -> list[int]:
         """Return the indexes of the records that would make a call count twice, ascending. Raises StoreError."""
         keys = self._keys_of(records)
-        wanted = defaultdict[int, set[bytes]](set)
-        for record, key in zip(records, keys, strict=True):
-            for minute in _minutes_of_call(record, RINGING_MS_MAX):
-                if minute != record.setup_ms // MINUTE_MS:
-                    wanted[minute].add(key)
         minutes_by_key = defaultdict[bytes, set[int]](set)
-        for minute, candidates in wanted.items():
+        for minute, candidates in _keys_by_other_minute(records, keys).items():
             for key in self._known_in(minute, candidates):
                 minutes_by_key[key].add(minute)
-        resent = {key: record for record, key in zip(records, keys, strict=True) if self._may_be_resent(record)}
-        for key, minute in self._find_resent(resent) if resent else ():
-            minutes_by_key[key].add(minute)
+        if self._restored_ms:
+            resent = {key: record for record, key in zip(records, keys, strict=True) if self._may_be_resent(record)}
+            for key, minute in self._find_resent(resent) if resent else ():
+                minutes_by_key[key].add(minute)
         return [
             index
             for index, (record, key) in enumerate(zip(records, keys, strict=True))
             if key in minutes_by_key and self._is_repeat(record, key, minutes_by_key[key])
         ]
 
-    def _may_be_resent(self, record: CallRecord) -> bool:
+    def _may_be_resent(self, record: RecordIdentity) -> bool:
         return record.end_ms < self._restored_ms
 
-    def _find_resent(self, records: dict[bytes, CallRecord]) -> Iterator[tuple[bytes, int]]:
+    def _find_resent(self, records: dict[bytes, RecordIdentity]) -> Iterator[tuple[bytes, int]]:
         """Yield the minutes that have the keys of these records, as far as a resent CDR can differ."""
         for minute, groups in self._pending.items():
             yield from ((key, minute) for _, keys in groups for key in keys.intersection(records))
@@ -98,14 +130,16 @@ class OtherMinutes:
                 if count >= RESENT_KEYS_MAX:
                     return
 
-    def _keys_of(self, records: Sequence[CallRecord]) -> list[bytes]:
+    def _keys_of(self, records: Sequence[RecordIdentity]) -> list[bytes]:
         return record_keys_of_calls(self._member_id, [(record.call_commitment, record.leg) for record in records])
 
     def _known_in(self, minute: int, keys: set[bytes]) -> set[bytes]:
-        pending = (keys & group for _, group in self._pending.get(minute, ()))
-        return set(self._engine.index.find(minute, keys)).union(*pending)
+        known = set(self._engine.index.find(minute, keys))
+        if suspects := keys & self._maybe_pending:
+            known.update(*(suspects & group for _, group in self._pending.get(minute, ())))
+        return known
 
-    def _is_repeat(self, record: CallRecord, key: bytes, known_minutes: set[int]) -> bool:
+    def _is_repeat(self, record: RecordIdentity, key: bytes, known_minutes: set[int]) -> bool:
         possible = _minutes_of_call(record, RESENT_DIFFERENCE_MS_MAX if self._may_be_resent(record) else RINGING_MS_MAX)
         minutes = [minute for minute in known_minutes if minute in possible]
         # In its own minute, the chain itself makes it void.
@@ -139,13 +173,29 @@ class OtherMinutes:
         return self._answered[tx_id]
 
 
-def own_records(transaction: Transaction, member_id: str) -> list[CallRecord]:
+def own_records(transaction: Transaction, member_id: str) -> list[RecordIdentity]:
     """Return the records of a transaction, if it is a member's. Raises EncodingError."""
     is_own = transaction.envelope.member_id == member_id and transaction.envelope.kind is Kind.RECORDS
-    return read_records(transaction.items) if is_own else []
+    return read_identities(transaction.items) if is_own else []
 
 
-def _minutes_of_call(record: CallRecord, ringing_ms: int) -> range:
+def _keys_by_other_minute(records: Sequence[RecordIdentity], keys: Sequence[bytes]) -> dict[int, set[bytes]]:
+    """Return, by minute, the keys of those records whose call may have its setup there in another CDR."""
+    # RINGING_MS_MAX is whole minutes, so calls that were set up and answered in the same minutes are searched alike.
+    alike = defaultdict[tuple[int, int | None], list[int]](list)
+    for index, record in enumerate(records):
+        answer_minute = record.answer_ms // MINUTE_MS if record.answer_ms else None
+        alike[record.setup_ms // MINUTE_MS, answer_minute].append(index)
+    wanted = defaultdict[int, set[bytes]](set)
+    for (setup_minute, _), indexes in alike.items():
+        group = [keys[index] for index in indexes]
+        for minute in _minutes_of_call(records[indexes[0]], RINGING_MS_MAX):
+            if minute != setup_minute:
+                wanted[minute].update(group)
+    return wanted
+
+
+def _minutes_of_call(record: RecordIdentity, ringing_ms: int) -> range:
     """Return the minutes in which another CDR of a call may have its setup."""
     first_ms = max((record.answer_ms or record.setup_ms) - ringing_ms, 0)
     # The record has not been validated yet.

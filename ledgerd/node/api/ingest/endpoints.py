@@ -172,7 +172,13 @@ async def _refuse_repeats(context: Context, raws: Sequence[bytes]) -> dict[int, 
             continue
         if context.is_catching_up_after_restore:
             raise _catching_up_error()
-        search = search or OtherMinutes(node.engine, node.store, member_id, context.parts.restored_ms)
+        search = search or OtherMinutes(
+            node.engine,
+            node.store,
+            member_id,
+            key_filter=node.pending_key_filter,
+            restored_ms=context.parts.restored_ms,
+        )
         if repeats := search.find_repeats(records):
             refusals[place] = SubmissionResult(tx_id, "refused", FieldError(OTHER_SETUP, where=f"items[{repeats[0]}]"))
         if len(records) > PARSED_TOGETHER:
