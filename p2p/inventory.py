@@ -248,7 +248,9 @@ class Inventory:
             return False
 
         # [IGNORE] The transaction fits among the unchecked ones. If not, it is requested again later.
-        if self._unchecked_bytes + len(raw) > limits.UNCHECKED_BYTES_MAX:
+        is_pushed = entry.stage is not TransferStage.ASKED
+        exceeds_share = is_pushed and peer.unchecked_bytes + len(raw) > limits.UNCHECKED_PEER_BYTES_MAX
+        if exceeds_share or self._unchecked_bytes + len(raw) > limits.UNCHECKED_BYTES_MAX:
             entry.stage = TransferStage.WANTED
             _offers_for(entry, peer).append(tx_id)
             return False
@@ -257,6 +259,8 @@ class Inventory:
         entry.stage = TransferStage.CHECKING
         entry.source = peer.key_id
         entry.size = len(raw)
+        entry.sender = peer
+        peer.unchecked_bytes += len(raw)
         self._unchecked_bytes += len(raw)
         self.received.append(ReceivedTransaction(raw, peer.peer_id, tx_id, now_ms))
         return True
@@ -534,8 +538,8 @@ class Inventory:
 
     def send_requests(self, *, now_ms: int) -> None:
         """Request missing transactions, first those that a new block waits for, each from the quickest free peer."""
-        # Half of the limit is reserved for pushes: a requested transaction must not be dropped when it arrives.
-        if self._unchecked_bytes > limits.UNCHECKED_BYTES_MAX // 2:
+        # Part of the limit is reserved for pushes: a requested transaction must not be dropped when it arrives.
+        if self._unchecked_bytes > limits.UNCHECKED_BYTES_MAX * 3 // 4:
             return
         for is_urgent in (True, False):
             while (peer := self._next_peer_to_ask(is_urgent=is_urgent)) is not None:
@@ -544,6 +548,9 @@ class Inventory:
     def _next_peer_to_ask(self, *, is_urgent: bool) -> Peer | None:
         """Return the best peer that has offers of this urgency and may get another request; None if there is none."""
         offering = [peer for peer in self._peers.values() if (peer.urgent_offers if is_urgent else peer.offers)]
+        if self._unchecked_bytes > limits.UNCHECKED_BYTES_MAX // 2:
+            # Checks are behind, but a peer that has no part in this must still get its transactions through.
+            offering = [peer for peer in offering if not peer.unchecked_bytes and not peer.requests]
         if not offering:
             return None
 
@@ -592,9 +599,12 @@ class Inventory:
     def _stop_counting_entry(self, entry: InventoryEntry) -> None:
         """Stop counting a transaction as received but unchecked, and as announced but missing.
 
-        Both counts have limits: unchecked bytes in all, and missing transactions for each peer that announced them.
+        Both counts have limits: unchecked bytes, and missing transactions for each peer that announced them.
         """
         self._unchecked_bytes -= entry.size
+        if entry.sender is not None:
+            entry.sender.unchecked_bytes -= entry.size
+            entry.sender = None
         entry.size = 0
         if entry.announcer is not None:
             entry.announcer.missing_announced -= 1

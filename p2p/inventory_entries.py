@@ -87,6 +87,8 @@ class Peer:
     """The same for transactions that a new block waits for, which are requested first."""
     missing_announced: int = 0
     """Number of entries that it announced first and that are still missing."""
+    unchecked_bytes: int = 0
+    """Size of the transactions from it that wait for their check."""
     requests: list[OpenRequest] = field(default_factory=list)
     """The open requests to it, the oldest first."""
     deadline: Deadline | None = None
@@ -124,7 +126,7 @@ class InventoryEntry:
 
     __slots__ = (
         *("accepted", "announcer", "attempts", "has_second_request", "held_ms", "holders", "is_urgent", "needed"),
-        *("confirmed_ms", "own_bytes", "quiet", "request", "size", "source", "stage", "stored_by"),
+        *("confirmed_ms", "own_bytes", "quiet", "request", "sender", "size", "source", "stage", "stored_by"),
     )
 
     def __init__(self, stage: TransferStage, announcer: Peer | None) -> None:
@@ -148,6 +150,8 @@ class InventoryEntry:
         """It was requested from a second peer while the first request was open."""
         self.source = b""
         """The key of the peer that sent it."""
+        self.sender: Peer | None = None
+        """The connection on which it arrived, while it waits for its check."""
         self.size = 0
         """Its size while it waits for its check."""
         self.own_bytes = 0

@@ -117,6 +117,8 @@ OFFERS_PER_PEER_MAX = 32_768
 UNCHECKED_BYTES_MAX = 32 * 1024 * 1024
 """Greatest size of received transactions that wait for their check. Beyond this, none are requested, and unrequested
 ones are dropped."""
+UNCHECKED_PEER_BYTES_MAX = 20 * 1024 * 1024
+"""Beyond this size from one peer, its unrequested transactions are dropped, so that there is room for the others'."""
 UNUSABLE_IDS_MAX = 16_384
 """Ids of unusable transactions to remember, so that they are not requested again from each peer."""
 UNUSABLE_MS = 60_000

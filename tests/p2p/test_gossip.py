@@ -408,6 +408,25 @@ def test_unchecked_bodies_are_bounded(monkeypatch):
     assert (A, GetTransactions([second])) in bench.sends()
 
 
+def test_one_peer_cannot_take_all_room_for_unchecked_bodies(monkeypatch):
+    """While one peer's transactions wait for their checks, another's are still accepted and requested."""
+    ids, raws = zip(*map(transaction, range(1, 30)), strict=True)
+    size = max(map(len, raws))
+    monkeypatch.setattr(limits, "UNCHECKED_BYTES_MAX", 16 * size)
+    monkeypatch.setattr(limits, "UNCHECKED_PEER_BYTES_MAX", 10 * size)
+    bench = Bench(A, B, C)
+    bench.receive(Transactions([*raws[:20]]), A)
+    bench.receive(Transactions([raws[20]]), B)
+    assert [r.tx_id for r in bench.gossip.take_ready().transactions] == [*ids[:10], ids[20]]
+    bench.receive(Announce([ids[21]]), C)
+    bench.timer(1_000)
+    assert [send for send in bench.sends() if isinstance(send[1], GetTransactions)] == [(C, GetTransactions([ids[21]]))]
+    bench.keep(*zip(ids[:10], raws[:10], strict=True), now_ms=1_000)
+    assert (A, GetTransactions([*ids[10:20]])) in bench.sends()
+    bench.receive(Transactions([raws[22]]), A, now_ms=1_000)
+    assert [r.tx_id for r in bench.gossip.take_ready().transactions] == [ids[22]]
+
+
 def test_the_inventory_is_bounded(monkeypatch):
     """A full inventory evicts its oldest entry."""
     monkeypatch.setattr(limits, "INVENTORY_ENTRIES_MAX", 10)

@@ -8,6 +8,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from itertools import accumulate, islice
 
 from consensus.engine import Engine
 from ledger.emergency_priority import may_be_urgent
@@ -31,6 +32,7 @@ from ledger.transaction import Kind, read_envelope, tx_id_of
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import format_time, now_ms, steady_ms
 from ledgerd.base.runtime.logs import log_refusal
+from ledgerd.node.core.received_queue import ReceivedQueue
 from ledgerd.node.core.submissions import Overloaded, Submission
 from ledgerd.node.core.transaction_checks import BYTES_MIN
 from p2p import limits
@@ -68,6 +70,8 @@ SUBMISSIONS_BYTES_MAX = 64 * 1024 * 1024
 """Maximum size of queued submissions."""
 SUBMISSION_WAIT_MS = 2_000
 """If a submission waits longer than this, new ones are refused, before the clients run into their timeouts."""
+
+type _Waiting = Submission | ReceivedTransaction
 
 
 @dataclass(slots=True)
@@ -135,6 +139,12 @@ class AllowanceCheck:
             )
 
 
+def _group_length(waiting: Sequence[_Waiting]) -> int:
+    """Return how many of the first transactions are checked in one turn: at least one."""
+    sizes = accumulate(len(one.raw) for one in islice(waiting, GROUP_MAX))
+    return max(1, sum(size <= GROUP_BYTES_MAX for size in sizes))
+
+
 class AdmissionQueue:
     """Queues transactions until they are checked, and then the valid ones until they are written.
 
@@ -167,8 +177,7 @@ class AdmissionQueue:
         self._reject = reject
         self._submissions: deque[Submission] = deque()
         self._submitted_bytes = 0
-        self._received: deque[ReceivedTransaction] = deque()
-        self._is_turn_of_received = False
+        self._received = ReceivedQueue()
         self._received_groups = 0
         """Groups of received transactions since the last submissions."""
         self._time_ms = self._clock()
@@ -205,10 +214,7 @@ class AdmissionQueue:
 
     def receive(self, received: ReceivedTransaction) -> None:
         """Queue a transaction of a peer; the result is reported to gossip and sync."""
-        if may_be_urgent(received.raw):
-            self._received.appendleft(received)
-        else:
-            self._received.append(received)
+        self._received.add(received, is_urgent=may_be_urgent(received.raw))
 
     def put_needed_first(self) -> None:
         """Move transactions to the front of the queue if a received block is incomplete without them.
@@ -216,9 +222,7 @@ class AdmissionQueue:
         If the block waited until all earlier transactions are checked, it would be complete only after the next slot
         has begun. The producer of that slot would then seal a competing block, with mostly the same transactions.
         """
-        needed = {one.tx_id for one in self._received if self._gossip.is_in_incomplete_block(one.tx_id)}
-        if needed:
-            self._received = deque(sorted(self._received, key=lambda one: one.tx_id not in needed))
+        self._received.prioritise(self._gossip.is_in_incomplete_block)
 
     @property
     def is_overloaded(self) -> bool:
@@ -272,15 +276,29 @@ class AdmissionQueue:
         is_full = len(self.checked) >= WRITE_BODIES_MAX or self._checked_bytes >= WRITE_BYTES_MAX
         if is_full or not (self._submissions or self._received):
             return False
-        self._is_turn_of_received = self._is_received_next()
-        self._received_groups = self._received_groups + 1 if self._is_turn_of_received else 0
-        first = (self._received if self._is_turn_of_received else self._submissions)[0]
+        if not self._is_received_next():
+            self._received_groups = 0
+            self._check_front(self._submissions, self._next_submission)
+            return True
+        self._received_groups += 1
+        lane = self._received.next_lane()
+        began_s = time.monotonic()
+        is_finished = self._check_front(lane.waiting, lane.waiting.popleft)
+        self._received.charge(lane, time.monotonic() - began_s, is_finished=is_finished)
+        return True
+
+    def _check_front(self, waiting: Sequence[_Waiting], take: Callable[[], _Waiting]) -> bool:
+        """Check the first transaction or several small ones, and remove them with ``take``.
+
+        Returns False after only a step of a large one.
+        """
+        first = waiting[0]
         if len(first.raw) >= BYTES_MIN and self._may_have_room(first) and not self._advance_check(first.raw):
             # It stays at the front, and blocks, votes and the other queue have their turns between its steps.
-            return True
-        group = self._take_next_group()
+            return False
+        group = [take() for _ in range(_group_length(waiting))]
         self._time_ms = self._clock()
-        if group and isinstance(group[0], Submission):
+        if isinstance(first, Submission):
             self._context = BlockTransactionChecker(self._engine.head.chain.state, self._time_ms)
         for one in group:
             self._report_result(one, self._check_waiting(one))
@@ -295,22 +313,10 @@ class AdmissionQueue:
             return bool(self._received)
         if self._received_groups >= RECEIVED_GROUPS_MAX:
             return False
-        first = self._received[0]
+        first = self._received.next_lane().waiting[0]
         return first.since_ms <= self._submissions[0].since_ms or self._gossip.is_in_incomplete_block(first.tx_id)
 
-    def _take_next_group(self) -> Sequence[Submission | ReceivedTransaction]:
-        """Remove and return the next transaction, or several small ones."""
-        waiting = self._received if self._is_turn_of_received else self._submissions
-        group: list[Submission | ReceivedTransaction] = []
-        size = 0
-        while waiting and len(group) < GROUP_MAX:
-            size += len(waiting[0].raw)
-            if group and size > GROUP_BYTES_MAX:
-                break
-            group.append(self._received.popleft() if self._is_turn_of_received else self._next_submission())
-        return group
-
-    def _check_waiting(self, waiting: Submission | ReceivedTransaction) -> CheckedTransaction | LedgerError | None:
+    def _check_waiting(self, waiting: _Waiting) -> CheckedTransaction | LedgerError | None:
         """Check a waiting transaction; return it if it is valid, its error if not, None if it is stored already.
 
         Raises StoreError and ProgramTooOld for a transaction of a peer: the node has to stop.
@@ -325,9 +331,7 @@ class AdmissionQueue:
         except (UnusableTransaction, InvalidTransaction, EncodingError, Overloaded) as error:
             return error
 
-    def _report_result(
-        self, waiting: Submission | ReceivedTransaction, result: CheckedTransaction | LedgerError | None
-    ) -> None:
+    def _report_result(self, waiting: _Waiting, result: CheckedTransaction | LedgerError | None) -> None:
         """Queue a valid transaction to be written, or report an error."""
         if isinstance(result, LedgerError):
             log_refusal("driver", "transaction refused", result)
@@ -361,7 +365,7 @@ class AdmissionQueue:
         self._allowances.check(tx, now_ms=self._time_ms)
         return tx
 
-    def _may_have_room(self, waiting: Submission | ReceivedTransaction) -> bool:
+    def _may_have_room(self, waiting: _Waiting) -> bool:
         """Return False if a transaction is refused without a check, because too many others are pending."""
         if isinstance(waiting, ReceivedTransaction):
             if self._gossip.is_in_incomplete_block(waiting.tx_id):

@@ -1,6 +1,8 @@
 """Short transactions are validated in batches, and each gets its own result."""
 
 import asyncio
+from itertools import count
+from types import SimpleNamespace
 
 import pytest
 from msgspec import structs
@@ -163,6 +165,25 @@ async def test_a_large_transaction_that_python_checks_holds_up_no_other_work(raw
         queue.check_next()
     assert (max(counts), sum(counts)) == (validation.CHUNK_RECORDS, len(items) + 1)
     assert [one.raw for one in queue.checked] == [raws[0], large]
+
+
+async def test_a_peer_with_costly_transactions_holds_up_no_other_peer(raws, monkeypatch) -> None:
+    """Peers share the time for checks, so another's backlog of cheap transactions waits for only one costly one."""
+    monkeypatch.setattr(validation, "summarise_if_valid", lambda *_: None)
+    monkeypatch.setattr(admission_queue, "GROUP_MAX", 1)
+    # Each turn takes a second, and a large transaction has eight.
+    monkeypatch.setattr(admission_queue, "time", SimpleNamespace(monotonic=count().__next__))
+    items = [encode(make_record(call, now_ms())) for call in range(100, 1_300)]
+    costly = [Place().world.pack(1, items[first : first + 400], now_ms()) for first in (0, 400, 800)]
+    queue = node_of(raws).driver._admission_queue
+    for raw in costly:
+        queue.receive(received(raw, since_ms=0))
+    cheap = raws[SPOILT + 1 : SPOILT + 13]
+    for raw in cheap:
+        queue.receive(received(raw, since_ms=1)._replace(sender=producer_key(2).key_id))
+    while queue.check_next():
+        pass
+    assert [one.raw for one in queue.checked] == [costly[0], *cheap[:8], costly[1], *cheap[8:], costly[2]]
 
 
 def received(raw: bytes, *, since_ms: int) -> ReceivedTransaction:
