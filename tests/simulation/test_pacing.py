@@ -7,6 +7,8 @@ from statistics import fmean
 import pytest
 
 from consensus import engine as engine_module
+from consensus.tree import choose_head
+from consensus.votes import quorum_of
 from ledger.block import Block, Vote
 from ledgerd.node.simulator.network import NetworkFaults
 from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS
@@ -302,3 +304,70 @@ def test_backdated_blocks_on_an_idle_chain_do_not_make_votes_seem_slow():
         cluster.run(12)
     assert cluster.nodes[0].engine.head.height == height + 4
     assert {honest.engine.pacer.vote_delay.stride for honest in cluster.nodes[:3]} == {1}
+
+
+# -- a producer that does not wait for slow votes --------------------------------------------------------------------
+
+
+def run_release_1_9(node):
+    node.engine.pacer.__class__ = FixedPacer
+    node.engine.obstruction.choose_head = choose_head
+
+
+def omit_certificates(node):
+    run_release_1_9(node)
+    seal = node.engine._seal
+
+    def seal_without_certificate(*arguments):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(engine_module, "certificate_to_carry", lambda *_: None)
+            return seal(*arguments)
+
+    node.engine._seal = seal_without_certificate
+
+
+def mean_wait_ms(behave, producers, way_ms):
+    """Return the mean time to finality if f producers behave like this."""
+    cluster = make_cluster(producers, way_ms)
+    honest = quorum_of(producers)
+    for node in cluster.nodes[honest:]:
+        behave(node)
+    return fmean(measure(cluster, range(honest), seconds=70, gap_ms=2_500))
+
+
+@pytest.mark.parametrize(
+    ("behave", "producers", "way_ms"),
+    [
+        (run_release_1_9, 4, 2_200),
+        (omit_certificates, 4, 1_200),
+        (omit_certificates, 4, 1_800),
+        (omit_certificates, 7, 1_450),
+    ],
+)
+def test_producers_that_obstruct_finality_are_treated_as_down(behave, producers, way_ms):
+    """If the others followed their blocks, nothing would become final at these delays."""
+    silent_ms = mean_wait_ms(lambda node: node.stop(), producers, way_ms)
+    assert mean_wait_ms(behave, producers, way_ms) <= 1.2 * silent_ms
+
+
+@pytest.mark.parametrize("way_ms", [700, 1_500])
+def test_producer_of_release_1_9_is_followed_while_the_chain_finalises(way_ms):
+    cluster = make_cluster(way_ms=way_ms)
+    run_release_1_9(cluster.nodes[3])
+    measure(cluster, range(3), seconds=30, gap_ms=2_500)
+    assert not any(node.engine.obstruction.producers for node in cluster.nodes[:3])
+
+
+def test_obstructing_producer_is_followed_again_once_a_quorum_needs_it():
+    """It has voted far up its own branch. No round ends, and none is measured as fast, until the others follow it."""
+    cluster = make_cluster(way_ms=2_200)
+    run_release_1_9(cluster.nodes[3])
+    measure(cluster, range(3), seconds=20, gap_ms=2_500)
+    assert cluster.nodes[0].engine.obstruction.producers == {cluster.nodes[3].key.key_id}
+
+    cluster.nodes[2].stop()
+    cluster.submit_live_calls(range(2), 30)
+    cluster.run(30)
+    set_delay(cluster, 50)
+    assert measure(cluster, range(2), seconds=20, learning_s=100)[-1] <= 4 * SLOT_MS
+    assert not cluster.nodes[0].engine.obstruction.producers
