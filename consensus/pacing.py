@@ -114,7 +114,7 @@ class Pacer:
                 seats = len(head.schedule_at(slot).order)
                 is_turn = is_slow_turn(age, stride, seats, is_ready=is_ready, is_smooth=makes_final(head.link))
                 return SlotUse.SEAL if is_turn and is_new_slot else SlotUse.SKIP
-            if not is_new_slot and self._is_too_late(slot, now_ms):
+            if not is_new_slot and self._is_too_late(slot, now_ms) and not self._is_own(slot + 1):
                 return SlotUse.SKIP
 
         may_be_certified_soon = not is_ready and age == 1 and now_ms < self.wait_end_ms(slot)
@@ -129,6 +129,9 @@ class Pacer:
         numerator, denominator = LATEST_SEAL
         # The fractions are compared by multiplying, because consensus uses no floating-point numbers.
         return (now_ms - self._start_ms(slot)) * denominator > self._slot_ms * numerator
+
+    def _is_own(self, slot: int) -> bool:
+        return producer_at(self._chain.head.schedule_at(slot), slot).key_id in self._own_key_ids
 
     # -- the next slot -----------------------------------------------------------------------------------------------
 

@@ -73,6 +73,15 @@ def test_lone_record_is_final_after_five_message_delays(producers):
     assert percentile(cluster.waits_ms([0]), 40) <= 5 * 50
 
 
+def test_sole_producer_seals_a_lone_record_at_once_at_the_end_of_a_slot():
+    cluster = make_cluster(1)
+    cluster.run(3)
+    cluster.submitted_ms.clear()
+    cluster.clock.call_later(9 * SLOT_MS // 10, cluster.submit, 0)
+    cluster.run(3)
+    assert cluster.waits_ms([0])[0] < SLOT_MS // 20
+
+
 def test_no_block_is_sealed_before_the_previous_slot_or_early_after_an_early_one():
     cluster = make_cluster(way_ms=20)
     lead_ms = {}

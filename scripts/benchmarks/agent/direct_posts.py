@@ -51,7 +51,12 @@ def run() -> list[Figure]:
         cpu_us = 1e6 * (tree_cpu_s(pid) - before_s) / len(many)
     return [
         Figure(
-            "direct_acknowledged_ms", "a lone CDR, until it is acknowledged", statistics.median(acknowledged_ms), "ms"
+            "direct_acknowledged_ms",
+            "a lone CDR, until it is acknowledged",
+            statistics.median(acknowledged_ms),
+            "ms",
+            target=5,
+            at_most=True,
         ),
         Figure("direct_final_ms", "until it is final", statistics.median(final_ms), "ms"),
         Figure("direct_written_kb", "what the node writes for it and its block", written_kb, "kB"),
