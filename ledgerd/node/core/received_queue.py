@@ -4,7 +4,7 @@ A streaming session may cost a hundred times as much to check as a call. In orde
 therefore keep all other members' records from a quorum for half a minute. Each peer has its own lane instead, and the
 lanes share the time equally.
 
-Source: , "Compiled modules".
+Source: docs/adr/0035.
 """
 
 from collections import deque
