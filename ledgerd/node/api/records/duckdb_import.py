@@ -30,10 +30,11 @@ _TYPES: Final = ", ".join(f"'{name}': '{kind}'" for name, kind in COLUMNS.items(
 def read_rows_sql(path: Path) -> str:
     """Return the SQL expression that reads a file with rows from ``encode_rows``.
 
-    The expression contains the path itself: if the path were a parameter, DuckDB would plan the query twice.
+    The expression contains the path itself: if the path were a parameter, DuckDB would plan the query twice. The
+    connections have one thread, for which DuckDB's parallel reader is slower.
     """
     return f"""read_csv({quote_sql(path)}, auto_detect = false, header = false, quote = '"', nullstr = '',
-        allow_quoted_nulls = false, buffer_size = {BUFFER_BYTES}, columns = {{{_TYPES}}})"""
+        allow_quoted_nulls = false, buffer_size = {BUFFER_BYTES}, parallel = false, columns = {{{_TYPES}}})"""
 
 
 def encode_rows(height: int, items: Iterable[BodyItem], transactions: Iterable[bytes | None]) -> Iterator[bytes]:
