@@ -10,8 +10,10 @@ COPY requirements.lock /source/
 RUN python3 -m venv /opt/ledgerd \
     && /opt/ledgerd/bin/pip install --no-cache-dir --require-hashes --only-binary :all: -r /source/requirements.lock
 COPY . /source/
+# pip succeeds even if the rules cannot be compiled, which would give a slow image.
 RUN /opt/ledgerd/bin/pip install --no-cache-dir --no-deps --no-build-isolation /source \
     && /opt/ledgerd/bin/pip uninstall --yes cython \
+    && /opt/ledgerd/bin/python -I -c 'from ledger import compiled; raise SystemExit(compiled.why_uncompiled() or 0)' \
     && install -m 755 /source/scripts/packaging/ledgerd-container /opt/ledgerd/bin/
 
 FROM ${BASE}
