@@ -144,6 +144,7 @@ class ChainAgent(AgentService):
             steady_ms=steady_ms,
             remaking=RebuildCallbacks(self._rules_monitor.may_have_changed_since, self._letter_handler.mark_for_retry),
             adapters=self.adapters.by_name,
+            ask_when_final=self._node_client.ask_when_final if isinstance(self._node_client, NodeClient) else None,
         )
         self._key_check = SubmitKeyCheck(signer, self._node_selector, ask=self._node_client.ask, steady_ms=steady_ms)
         self._erasure_reporter = ErasureReporter(

@@ -7,7 +7,8 @@ that could not be recorded, and is kept for the operator. The API calls the stat
 ``run`` repeats three kinds of task, which share the loaded transactions. In the ordinary case:
 
 1. ``submit_next`` loads a transaction from the outbox, and posts it to a node, which stores it.
-2. ``poll_submitted`` asks that node for its status, at growing intervals. Once it is final, it is deleted.
+2. ``poll_submitted`` asks that node for its status, at growing intervals. Once it is final, it is deleted. For a lone
+   transaction, the first task also waits for finality at the node, and then ends the interval.
 
 A request to the API of the agent's own node submits its transaction itself, and leaves only the second step.
 
@@ -198,6 +199,7 @@ class Delivery:
         pause: Callable[[float], Awaitable[None]] = asyncio.sleep,
         remaking: RebuildCallbacks | None = None,
         adapters: Mapping[str, Adapter] = MappingProxyType({}),
+        ask_when_final: Callable[[str], Awaitable[NodeAnswer]] | None = None,
     ) -> None:
         """Prepare the delivery. Nothing is sent before ``run`` is called.
 
@@ -213,6 +215,7 @@ class Delivery:
             pause: Waits for the given number of seconds.
             remaking: Has records rebuilt after a change of the rules. It is None if the rules never change.
             adapters: Each adapter by its name, to find the original documents of records that have to be rebuilt.
+            ask_when_final: Requests a status that the node holds back until it is final. Without it, all are polled.
         """
         self.counters = DeliveryCounters()
         self.final_time_ms = 0
@@ -223,6 +226,7 @@ class Delivery:
         self._signer = signer
         self._clock = clock
         self._ask = ask
+        self._ask_when_final = ask_when_final
         self._add_dead_letters = add_dead_letters
         self._steady_ms = steady_ms
         self._pause = pause
@@ -239,7 +243,7 @@ class Delivery:
         """A transaction that a node has accepted, with which failed nodes are tested."""
         self._request_size = RequestSize()
         self._grown = asyncio.Event()
-        """Is set when the outbox has new transactions, which ends the pause of the tasks."""
+        """Is set when the outbox has new transactions or one is final, which ends the pause of the tasks."""
         self._is_all_loaded = False
         self._notification: asyncio.TimerHandle | None = None
         self._unreadable_since_ms: int | None = None
@@ -354,7 +358,21 @@ class Delivery:
         finally:
             for loaded in batch:
                 loaded.is_under_way = False
+        if len(self._loaded) == 1 and batch[0].node:
+            await self._poll_when_final(batch[0])
         return True
+
+    async def _poll_when_final(self, loaded: _LoadedTransaction) -> None:
+        """Have a lone transaction polled as soon as it is final. Many are cheaper to poll together, at intervals."""
+        if self._ask_when_final is None:
+            return
+        tx_id = loaded.entry.tx_id
+        report = parse_status_answer(await self._ask_when_final(f"{loaded.node}/v1/promises?tx_ids={tx_id.hex()}"))
+        status = report.of.get(tx_id) if report is not None else None
+        # The answer is not applied here, because the polling task may be applying another one at the same time.
+        if status is not None and status.state == "final":
+            loaded.not_before_ms = 0
+            self._grown.set()
 
     async def _post(self, url: str, body: bytes) -> NodeAnswer:
         """Post transactions, and size later requests by the time that this takes."""

@@ -23,6 +23,7 @@ RESPONSE_TIMEOUT_S: Final = 30.0
 BYTES_PER_S_MIN: Final = 1024
 """A request that is slower than this on average fails too, so that a node cannot hold it by trickling its answer."""
 CONNECT_S: Final = 5.0
+FINALITY_WAIT_S: Final = 5
 ANSWER_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
@@ -88,10 +89,16 @@ class NodeClient:
         if self._session is not None:
             await self._session.close()
 
+    async def ask_when_final(self, url: str) -> NodeAnswer:
+        """Request a status, which the node holds back until it is final, for at most ``FINALITY_WAIT_S``."""
+        return await self._send("GET", url, None, {"Prefer": f"wait={FINALITY_WAIT_S}"})
+
     async def ask(self, method: str, url: str, body: bytes | None) -> NodeAnswer:
         """Send a request to a node. The answer has status 0 if the node did not respond."""
+        return await self._send(method, url, body, {"Content-Type": "application/msgpack"} if body is not None else {})
+
+    async def _send(self, method: str, url: str, body: bytes | None, headers: dict[str, str]) -> NodeAnswer:
         assert self._session is not None
-        headers = {"Content-Type": "application/msgpack"} if body is not None else {}
         if token := self._token():
             headers["Authorization"] = f"Bearer {token}"
         due_s = asyncio.get_running_loop().time() + RESPONSE_TIMEOUT_S + len(body or b"") / BYTES_PER_S_MIN

@@ -388,6 +388,27 @@ async def test_start_fails_on_a_locked_spool_used_port_or_invalid_config(tmp_pat
             await running_agent(wrong).__aenter__()
 
 
+async def test_agent_learns_that_a_lone_cdr_is_final_without_a_timer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledgerd.agent.delivery.delivery.FIRST_POLL_DELAY_MS", 3_600_000)
+    monkeypatch.setattr("ledgerd.agent.delivery.delivery.IDLE_S", 3_600)
+    monkeypatch.setattr("ledgerd.agent.delivery.node_client.FINALITY_WAIT_S", 25)
+    anywhere = Address("127.0.0.1", 0)
+    made = make_development_chain(NodeConfig(dev=True, data=tmp_path / "node", api=anywhere, listen=anywhere), now_ms())
+    async with running_node(made.config) as running:
+        config = replace(
+            configure(tmp_path, f"http://{running.api}"),
+            genesis=made.config.genesis,
+            submit_key=made.config.submit_key,
+            member_secret=made.config.member_secret,
+        )
+        (tmp_path / "token").write_text(made.token)
+        async with agent_on(config) as (agent, proxy):
+            assert (await proxy.post(cdr(0)))[0] == 202
+            await until(lambda: agent.delivery_counters.final == 1)
+
+
 async def test_real_node_counts_resubmitted_records_once(tmp_path: Path) -> None:
     """From a proxy through the agent to final; the vault is lost on the way, so all of it is built twice."""
     made = make_development_chain(
