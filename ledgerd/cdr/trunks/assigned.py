@@ -29,6 +29,8 @@ _OUTGOING_FIELD: Final = re.compile(
 )
 _CHANNEL_NUMBER: Final = re.compile(r"-[0-9a-f]{1,8}(?:;[12])?\Z")
 """The end of an Asterisk channel's name, which differs for each call."""
+_LOCAL_EXTENSION: Final = re.compile(r"\ALocal/[^@]*@")
+"""A Local channel is named after the number that it dials. Only its context can be the same in a trunk's calls."""
 
 
 class Trunk(msgspec.Struct, frozen=True, forbid_unknown_fields=True, order=True, gc=False, cache_hash=True):
@@ -113,4 +115,6 @@ def _trunk_fields(names: tuple[str, ...]) -> list[tuple[str, Direction]]:
 
 def _pattern_for(name: str, value: str) -> str:
     pattern = glob.escape(value)
-    return _CHANNEL_NUMBER.sub("-*", pattern) if name.endswith("channel") else pattern
+    if not name.endswith("channel"):
+        return pattern
+    return _LOCAL_EXTENSION.sub("Local/*@", _CHANNEL_NUMBER.sub("-*", pattern))

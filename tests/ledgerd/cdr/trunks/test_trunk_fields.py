@@ -14,6 +14,11 @@ def test_fields_that_are_named_as_numbers_or_amounts_name_no_trunk():
     assert fields == trunks
 
 
+def test_local_channels_of_one_context_are_one_trunk_whatever_they_dial():
+    rows = [json.dumps({"dstchannel": f"Local/+1202555014{n}@out-0000000{n};1"}) for n in range(3)]
+    assert {trunk.value for row in rows for trunk in trunks_of_cdr("", row)} == {"Local/*@out-*"}
+
+
 def test_numbers_in_other_fields_are_hidden():
     public = [Trunk("address", "192.0.2.1"), Trunk("trunk", "000200"), Trunk("channel", "PJSIP/beta-*")]
     accounts = [Trunk("gateway", "4930901820"), Trunk("channel", "Local/00442079460100@out-*")]
