@@ -237,6 +237,26 @@ async def restart_while_ringing(site: Site) -> None:
     await until(lambda: not is_reported())
 
 
+async def restart_just_after_a_call(site: Site) -> None:
+    """Kamailio restores the ended dialog. It leaves the store long before its timeout, and gets no second CDR."""
+    ended, live = await site.call(), await site.call()
+    await site.stored([ended, live])
+    await site.hang_up(ended)
+    await site.assert_billed([ended])
+    await site.program.stop()
+    traces = f"""SELECT timeout FROM dialog WHERE callid = '{ended.call_id}'
+        UNION ALL SELECT 0 FROM dialog_vars WHERE dialog_value = '{ended.call_id}'"""
+    assert site.query(traces)
+    await asyncio.sleep(1)
+    await site.proxy.start()
+    await site.hang_up(live)
+    await until(lambda: not site.query(traces), site.program.output)
+    await site.assert_billed([live])
+    # A dialog that reaches its timeout gets a CDR.
+    assert {call.question for call in site.calls()[ended.call_id]} == {""}
+    assert len({call.end_ms for call in site.calls()[ended.call_id]}) == 1
+
+
 SCENARIOS: list[Callable[[Site], Awaitable[None]]] = [
     bye_of_a_scanner,
     restart,
@@ -266,6 +286,7 @@ async def test_each_call_is_billed_right_or_reported(platform: str, kind: str, t
         site = Site(platform, tmp_path, proxy)
         if platform == "kamailio":
             await restart_while_ringing(site)
+            await restart_just_after_a_call(site)
         # The supplied kamailio.cfg first polls after 30 seconds.
         await lost_bye(site, is_polled=(platform, kind) == ("kamailio", "existing"))
         for scenario in SCENARIOS:

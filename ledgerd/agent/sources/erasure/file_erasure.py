@@ -27,7 +27,9 @@ from ledgerd.cdr.mentions import MentionFinder
 
 REDACTED: Final = "redacted"
 """The subdirectory of ``done/`` for changed files. In ``done/`` itself, the next start would take them for unread."""
-IN_DIALOGS: Final = "has the data of a current or recent call. Erase again 20 minutes after it has ended"
+IN_DIALOGS: Final = (
+    "has the data of a current or recent call. Erase again when the proxy has run for 20 minutes after its end"
+)
 _PIECE_BYTES: Final = 1024 * 1024
 _HEAD_BYTES: Final = 64 * 1024
 _GZIP: Final = b"\x1f\x8b"
