@@ -231,14 +231,21 @@ class Recorder:
         self.add_built(batch, frames, self.builder.build_all(frames, batch.now_ms))
 
     def add_built(
-        self, batch: BuiltBatch, frames: Sequence[Frame], made: Sequence[BuildResult], *, is_cut_off: bool = False
+        self,
+        batch: BuiltBatch,
+        frames: Sequence[Frame],
+        made: Sequence[BuildResult],
+        *,
+        is_cut_off: bool = False,
+        resumed_ms: int = 0,
     ) -> None:
         """Add documents to a batch, given the build result of each. Raises StoreError.
 
         is_cut_off: further documents have arrived, which may include the reports of the last one.
+        resumed_ms: as in ``ChannelHistory.count``.
         """
         whole: list[CandidateRecord] = []
-        for frame, outcome in self._with_channels_counted(batch, frames, made):
+        for frame, outcome in self._with_channels_counted(batch, frames, made, resumed_ms):
             if isinstance(outcome, BuiltRecord):
                 whole.append(CandidateRecord(outcome, (frame,)))
             elif isinstance(outcome, RejectedDocument):
@@ -263,10 +270,17 @@ class Recorder:
         self._add_unless_awaited(batch, whole, cut_off)
 
     def _with_channels_counted(
-        self, batch: BuiltBatch, frames: Sequence[Frame], made: Sequence[BuildResult]
+        self, batch: BuiltBatch, frames: Sequence[Frame], made: Sequence[BuildResult], resumed_ms: int
     ) -> list[tuple[Frame, BuildResult]]:
-        """Return each document with its result, after the other rows of its Asterisk channels have amended it."""
-        counted = self.channels.count(frames, lambda index: self._read(frames[index]))
+        """Return each document with its result, after Asterisk's rows have amended each other or begun to wait."""
+        counted = self.channels.count(
+            frames,
+            lambda index: self._read(frames[index]),
+            region=self.builder.settings.profile.region,
+            unsaved=batch.channel_rows,
+            resumed_ms=resumed_ms,
+        )
+        batch.new += [NewDocument.of_channel_row(frames[index], due_ms) for index, due_ms in counted.waiting.items()]
         batch.channel_rows += counted.rows
         results = list(zip(frames, made, strict=True))
         for index, call in counted.changed.items():
@@ -275,7 +289,7 @@ class Recorder:
                 frame,
                 SkippedAttempt() if call is None else self.builder.build_all([frame], batch.now_ms)[0],
             )
-        return results
+        return [result for index, result in enumerate(results) if index not in counted.waiting]
 
     def _add_unless_awaited(self, batch: BuiltBatch, whole: Sequence[CandidateRecord], cut_off: Frame | None) -> None:
         """Add the records of complete calls, or their documents if they have to be joined with others first."""
@@ -300,6 +314,10 @@ class Recorder:
         expiry_ms = expiry_time_ms(due_ms, self._final_time_ms())
         times = self.report_waits.times(batch.now_ms)
         for waiters in self._waiting.due_calls(due_ms, CALLS_DUE, keep_ms=self._times.keep_ms, expiry_ms=expiry_ms):
+            if rows := self._waiting.channel_rows_in(waiters):
+                batch.removed += [waiter.number for waiter in waiters]
+                self.add_built(batch, rows, self.builder.build_all(rows, batch.now_ms), resumed_ms=due_ms)
+                continue
             sources: list[tuple[PendingDocument, Source]] = []
             for waiter in waiters:
                 source = self.builder.parse(waiter)
@@ -403,8 +421,9 @@ class Recorder:
     def _save_waiting(self, db: sqlite3.Connection, batch: BuiltBatch) -> None:
         """Write the changes to the waiting documents, inside the commit."""
         if batch.is_waiting_changed:
-            added = self._waiting.add(db, batch.new, lambda known: batch.repeated_slips.append(known.slip))
+            # A row of Asterisk that goes on waiting is removed, and added again.
             gone = self._waiting.remove(db, batch.removed)
+            added = self._waiting.add(db, batch.new, lambda known: batch.repeated_slips.append(known.slip))
             gone += self._waiting.finish(db, batch.finished, batch.now_ms + self._times.keep_ms)
             self._waiting.postpone(db, batch.postponed)
             batch.waiting = self._waiting.count + added - gone

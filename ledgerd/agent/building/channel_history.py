@@ -2,6 +2,9 @@
 
 A row is stored in the commit that passes it in the spool, so repeating a batch after a crash changes nothing.
 
+A row that waits for further rows is also a waiting document, under WAITING_KEY. When it is due, it is removed,
+and handled like a new document in the same commit, so it may wait again.
+
 Source: docs/connect/asterisk.md, "Transfers and conferences".
 """
 
@@ -18,6 +21,7 @@ from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.channels.counting import count_channels
 from ledgerd.cdr.channels.rows import ChannelRow, may_be_row, read_channel_row
+from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.records.vault.vault import Vault
 
@@ -36,6 +40,11 @@ SCHEMA: Final = (
 )
 KEEP_MS: Final = 12 * HOUR_MS
 """How long a row is remembered, which is longer than any call goes on after a transfer."""
+WAIT_MS_MAX: Final = 4 * HOUR_MS
+"""How long after its end a row waits for further rows of its channels."""
+RECOUNT_INTERVAL_MS: Final = 30_000
+WAITING_KEY: Final = b"channel rows"
+"""The ``NewDocument.call`` of all rows that wait. The rows of a channel belong to calls with different IDs."""
 ROWS_PER_CHANNEL_MAX: Final = 200
 """Limits the work for a name that many calls share, such as ``DAHDI/1-1``."""
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -48,6 +57,8 @@ class CountedRows:
 
     changed: dict[int, SourceCall | None] = field(default_factory=dict)
     """By the index of a document: its amended call, or None if other calls have all its seconds."""
+    waiting: dict[int, int] = field(default_factory=dict)
+    """By the index of a document that waits for further rows: when it is due."""
     rows: list[ChannelRow] = field(default_factory=list)
     """For ``ChannelHistory.save``."""
 
@@ -72,10 +83,20 @@ class ChannelHistory:
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
 
-    def count(self, frames: Sequence[Frame], read_call: Callable[[int], object]) -> CountedRows:
+    def count(
+        self,
+        frames: Sequence[Frame],
+        read_call: Callable[[int], object],
+        *,
+        region: str,
+        unsaved: Sequence[ChannelRow],
+        resumed_ms: int = 0,
+    ) -> CountedRows:
         """Compare the rows among some documents with each other and with earlier ones. Nothing is stored.
 
         read_call: returns the parsed form of a document, by its index. Routed documents are counted already.
+        region: the country of emergency numbers. unsaved: rows that were counted for the same commit.
+        resumed_ms: the present time, if the documents have been waiting.
         """
         new: dict[int, tuple[ChannelRow, SourceCall]] = {}
         for index, frame in enumerate(frames):
@@ -89,8 +110,23 @@ class ChannelHistory:
         earlier = self._rows_sharing_channels(rows)
         # What kind of channel an earlier row's other party is may only show in a still earlier one.
         earlier |= self._rows_sharing_channels(list(earlier.values()))
-        results = zip(new, count_channels(list(new.values()), earlier.values()), strict=True)
-        return CountedRows({index: call for index, call in results if call is not new[index][1]}, rows)
+        earlier |= {row.id: row for row in unsaved}
+
+        def may_wait(index: int) -> bool:
+            row, call = new[index]
+            is_counted = row.id in earlier and not earlier[row.id].is_waiting
+            is_overdue = resumed_ms >= min(row.end_ms, frames[index].time_ms) + WAIT_MS_MAX
+            return not (is_counted or is_overdue or is_emergency_call(call.callee, call.request_uri, region))
+
+        index_of = {row.id: index for index, (row, _) in new.items()}
+        calls = count_channels(list(new.values()), earlier.values(), lambda row: may_wait(index_of[row.id]))
+        counted = CountedRows(rows=rows)
+        for (index, (row, unchanged)), call in zip(new.items(), calls, strict=True):
+            if row.is_waiting:
+                counted.waiting[index] = max(resumed_ms, frames[index].time_ms) + RECOUNT_INTERVAL_MS
+            elif call is not unchanged:
+                counted.changed[index] = call
+        return counted
 
     def save(self, db: sqlite3.Connection, rows: Sequence[ChannelRow], now_ms: int) -> None:
         """Remember counted rows, in the open transaction of ``db``."""
@@ -133,7 +169,8 @@ class ChannelHistory:
                 for name, setup_ms in some:
                     values = {"name": self._hash(name), "setup": setup_ms, "keep": KEEP_MS}
                     bodies.update(db.execute(query, values | {"limit": ROWS_PER_CHANNEL_MAX}))
-        return {key: _decode(self._vault.decrypt_with_member_secret(body, key)) for key, body in bodies.items()}
+        found = (_decode(self._vault.decrypt_with_member_secret(body, key)) for key, body in bodies.items())
+        return {row.id: row for row in found}
 
     def _hash(self, channel: str) -> bytes:
         return self._vault.content_hash(b"channel/" + channel.encode("utf-8", "replace"))

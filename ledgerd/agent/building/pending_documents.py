@@ -1,8 +1,10 @@
 """Stores CDR documents until the other documents of their call have arrived; encrypted, in the vault's database.
 
-Three kinds of documents wait: parts of a call, until all have arrived; complete calls, until their quality reports have
-arrived, if the platform sends any; and calls that seem to end in the future. Documents of one call are found by a keyed
-hash. Finished documents keep their row for a while, without their body, so that duplicates are recognized.
+Four kinds of documents wait: parts of a call, until all have arrived; complete calls, until their quality reports have
+arrived, if the platform sends any; calls that seem to end in the future; and rows of Asterisk, until the other rows of
+their channels have arrived. Documents of one call are found by a keyed hash.
+
+Finished documents keep their row for a while, without their body, so that duplicates are recognized.
 
 Source: docs/connect/agent.md, "Multi-part calls".
 """
@@ -15,7 +17,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from ledgerd.agent.building import channel_history
-from ledgerd.agent.spool.frames import attach_slip, detach_slip
+from ledgerd.agent.spool.frames import Frame, attach_slip, detach_slip
 from ledgerd.base.runtime.clock import confirmed_ms
 from ledgerd.cdr.platforms.base import TIME_MS_MAX
 from ledgerd.records.partners.call_routes import account_of_slip
@@ -79,6 +81,11 @@ class NewDocument:
     document: bytes
     slip: bytes = b""
 
+    @classmethod
+    def of_channel_row(cls, frame: Frame, due_ms: int) -> NewDocument:
+        """Return a row of Asterisk that waits for further rows of its channels."""
+        return cls(channel_history.WAITING_KEY, DocumentRole.WHOLE, frame.kind, frame.time_ms, due_ms, frame.document)
+
 
 class PendingDocument(NamedTuple):
     """A stored document that waits for others of its call."""
@@ -112,6 +119,7 @@ class PendingDocuments:
     def __init__(self, vault: Vault) -> None:
         """Create the tables if they are missing. Raises StoreError."""
         self.vault = vault
+        self._channel_rows_call = self._call_hash(channel_history.WAITING_KEY, b"")
         with vault.transaction() as db:
             for statement in _SCHEMA:
                 db.execute(statement)
@@ -148,6 +156,12 @@ class PendingDocuments:
                 ORDER BY due_ms > ?, role, CASE role WHEN ? THEN -number ELSE number END LIMIT ?"""
             found = [db.execute(query, (call, now_ms, DocumentRole.QUALITY, PARTS_MAX)).fetchall() for call in calls]
         return [self._decrypt(rows) for rows in found]
+
+    def channel_rows_in(self, documents: Sequence[PendingDocument]) -> list[Frame]:
+        """Return a due call's documents as frames if they are rows that wait for others of their channels."""
+        if not documents or documents[0].call != self._channel_rows_call:
+            return []
+        return [Frame(0, row.taken_ms, row.kind, row.document) for row in documents]
 
     def roles_of_calls(
         self, calls: Sequence[tuple[bytes, bytes]], new: Sequence[NewDocument] = ()

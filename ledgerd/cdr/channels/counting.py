@@ -6,9 +6,12 @@ trunk's channel may therefore overlap, arrive minutes apart, and name a number t
 - A channel that was dialled with a number is an *outside* channel. Its call is the row that dialled it, extended over
   all rows that name the channel.
 - The call of any other channel is its first row, extended over its other rows, less the outside calls that it made.
-- A call never waits for further rows, because nothing in an ordinary row shows that any will follow. Seconds that are
-  still uncounted when a later row arrives become a further call with the same numbers.
-- A channel whose dialling row has not arrived is not counted yet. That row then takes over its seconds.
+- Rows wait if they show that others are still to come: they name a channel whose dialling row has not arrived, or are
+  of a conference whose first caller's rows have not. A waiting row keeps its claim to its seconds, so the calls are the
+  same as if all rows had arrived together.
+- If the dialling row never arrives, its channel's seconds become an outside call with what is known of its number.
+- Nothing in an ordinary row shows that any will follow. Seconds that are still uncounted when a later row arrives
+  become a further call with the same numbers.
 
 Invariants: a row yields at most one call, under its own identity, so rows that are read again add nothing. An ordinary
 call's row stays as it is. No I/O.
@@ -18,16 +21,19 @@ Source: docs/connect/asterisk.md, "Transfers and conferences".
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import batched
 from typing import Final
 
+from msgspec.structs import replace
+
 from ledger.cdr import Leg
 from ledgerd.cdr.channels.rows import GAP_MS, ChannelRow, Dialled, Span, read_channel_row
 from ledgerd.cdr.platforms.amended_rows import Amendment, amend
 from ledgerd.cdr.platforms.asterisk.adapter import plain_name
+from ledgerd.cdr.platforms.asterisk_rows_of_call import OPTIMISED_S_MAX
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 OUTSIDE_DIGITS_MIN: Final = 7
@@ -56,6 +62,8 @@ class _Channel:
     """That of the rows in which it is party A."""
     rows: list[_Row] = field(default_factory=list)
     until_ms: int = 0
+    optimised_row: _Row | None = None
+    """That of the Local channel through which its caller talked to it at first."""
 
 
 @dataclass(eq=False, slots=True)
@@ -65,41 +73,92 @@ class _Row:
     """None for an earlier row."""
     party_a: _Channel
     party_b: _Channel | None
+    is_free: bool
+    """It can still yield a call."""
     result: SourceCall | None = None
 
     @property
-    def is_free(self) -> bool:
-        return self.call is not None and self.result is None and self.facts.answer_ms != 0
+    def channels(self) -> tuple[_Channel, ...]:
+        return (self.party_a,) if self.party_b is None else (self.party_a, self.party_b)
 
 
 def count_channels(
-    new: Sequence[tuple[ChannelRow, SourceCall]], earlier: Iterable[ChannelRow]
+    new: Sequence[tuple[ChannelRow, SourceCall]], earlier: Iterable[ChannelRow], may_wait: Callable[[ChannelRow], bool]
 ) -> list[SourceCall | None]:
     """Return for each new row its call, which may be amended, or None if other rows' calls have all its seconds.
 
-    Sets ``counted`` in the new rows. earlier: rows that were counted before; any that is also new is counted again.
+    Sets ``counted`` and ``is_waiting`` in the new rows. A waiting row has no call, and must be counted again later.
+    earlier: rows that were counted before; any that is also new is counted again.
     """
     first_by_id: dict[bytes, tuple[ChannelRow, SourceCall]] = {}
     for pair in new:
         first_by_id.setdefault(pair[0].id, pair)
-    known: list[tuple[ChannelRow, SourceCall | None]] = [(row, None) for row in earlier if row.id not in first_by_id]
+    known: list[tuple[ChannelRow, SourceCall | None]] = [
+        (replace(row) if row.is_waiting else row, None) for row in earlier if row.id not in first_by_id
+    ]
     rows, channels = _link([*known, *first_by_id.values()])
+    _count_all(channels)
+    linked_by_local = {row.facts.linked_id for row in rows if row.facts.is_bridged_to_local}
+    incomplete = {channel for row in rows if _lacks_rows(row, linked_by_local) for channel in row.channels}
+    by_id = {row.facts.id: row for row in rows}
+    results = []
+    for facts, call in new:
+        row = by_id[facts.id]
+        is_unchanged = facts.is_sensitive or not facts.answer_ms
+        facts.is_waiting = not is_unchanged and not incomplete.isdisjoint(row.channels) and may_wait(facts)
+        facts.counted = {} if facts.is_waiting else row.facts.counted
+        results.append(None if facts.is_waiting else call if is_unchanged or row.result is row.call else row.result)
+    return results
+
+
+def _count_all(channels: Sequence[_Channel]) -> None:
+    """Share out the rows. There may be fewer than channels, so those that are likeliest to be trunks come first."""
+    for channel in channels:
+        _absorb_optimised_row(channel)
     for channel in channels:
         if channel.kind is _Kind.OUTSIDE:
             _count_outside(channel)
     others = [channel for channel in channels if channel.kind is not _Kind.OUTSIDE]
+    if unknown := [channel for channel in others if channel.kind is _Kind.UNKNOWN]:
+        for channel in others:
+            if channel.kind is _Kind.CALLER and _is_long(_own_number(channel)):
+                _count_own_rows(channel)
+        for channel in unknown:
+            _count_undialled(channel)
     for channel in others:
         _count_own_rows(channel)
     for channel in others:
         if channel.kind is _Kind.CALLER:
             _count_meetings(channel)
-    by_id = {row.facts.id: row for row in rows}
-    results = []
-    for facts, call in new:
-        row = by_id[facts.id]
-        facts.counted = row.facts.counted
-        results.append(call if row.result is row.call or not facts.answer_ms else row.result)
-    return results
+
+
+def _lacks_rows(row: _Row, linked_by_local: Container[str]) -> bool:
+    """Return whether a row shows that a channel with rows about its channels has not hung up yet."""
+    if row.party_b is not None and row.facts.is_meeting:
+        return not any(each.facts.begins_call for channel in row.channels for each in channel.rows)
+    # The row in which a Local channel dials a telephone is skipped, so it never arrives.
+    lacks_first_row = row.party_a.kind is _Kind.UNKNOWN and row.facts.linked_id not in linked_by_local
+    return lacks_first_row or (row.party_b is not None and row.party_b.kind is _Kind.UNKNOWN)
+
+
+def _absorb_optimised_row(channel: _Channel) -> None:
+    """Give a dialled channel the first moments of its call, for which its caller's row names a Local channel."""
+    if not channel.rows or (first := channel.rows[0]).party_b is not channel or not first.facts.begins_answered:
+        return
+    if first.facts.leg is Leg.TERMINATING:
+        # It is no trunk, and its caller's call keeps the first row.
+        return
+    for row in first.party_a.rows:
+        facts = row.facts
+        is_local = row.party_a is first.party_a and facts.is_bridged_to_local
+        is_brief = facts.end_ms - facts.answer_ms <= OPTIMISED_S_MAX * 1000
+        is_replaced = is_brief and 0 <= first.facts.setup_ms - facts.end_ms <= 1000
+        if is_local and is_replaced and row is not first and row.is_free and first.is_free:
+            assert row.party_b is not None
+            row.is_free = False
+            row.party_b.rows.remove(row)
+            channel.optimised_row = row
+            return
 
 
 def count_channels_in_table(calls: Iterable[SourceCall]) -> Iterator[SourceCall]:
@@ -108,7 +167,7 @@ def count_channels_in_table(calls: Iterable[SourceCall]) -> Iterator[SourceCall]
     for some in batched(calls, TABLE_ROWS, strict=False):
         rows = list(map(read_channel_row, some))
         new = [(row, call) for row, call in zip(rows, some, strict=True) if row is not None]
-        counted = iter(count_channels(new, earlier))
+        counted = iter(count_channels(new, earlier, lambda _: False))
         yield from filter(None, (call if row is None else next(counted) for row, call in zip(rows, some, strict=True)))
         earlier = [row for row, _ in new]
 
@@ -139,8 +198,9 @@ def _link(found: Sequence[tuple[ChannelRow, SourceCall | None]]) -> tuple[list[_
         if facts.other and (party_b is None or not _goes_on_as_party_b(party_b, facts, party_a)):
             has_other_rows = bool(party_a.rows) or rows_of_call[facts.channel, facts.call_id] > 1
             party_b = begin(facts.other, _kind_of_party_b(facts, party_a, has_other_rows=has_other_rows))
-        rows.append(row := _Row(facts, call, party_a, party_b))
-        for channel in filter(None, (party_a, party_b)):
+        is_free = (call is not None or facts.is_waiting) and facts.answer_ms != 0 and not facts.is_sensitive
+        rows.append(row := _Row(facts, call, party_a, party_b, is_free))
+        for channel in row.channels:
             channel.rows.append(row)
             channel.until_ms = max(channel.until_ms, facts.end_ms)
     return rows, channels
@@ -182,18 +242,20 @@ def _is_long(number: str) -> bool:
 
 def _count_outside(channel: _Channel) -> None:
     """Make the calls of an outside channel, with the numbers of the row that dialled it."""
+    if not channel.rows:
+        return
     origin = channel.rows[0]
     dialled = origin.facts.dialled or _NO_NUMBER
     caller = origin.party_a
     # A party that was called has made no incoming call, even if it dials after a transfer.
     has_incoming_side = caller.kind is not _Kind.OUTSIDE
     removed = {} if has_incoming_side else _renamed(dialled, channel="")
-    for span in _uncounted(channel, channel.rows):
+    for span in _uncounted(channel, [*filter(None, [channel.optimised_row]), *channel.rows]):
         # A row that dials another outside channel is needed for that one.
         row = _free_row((row for row in channel.rows if row is origin or not _is_origin(row)), span)
         if row is None:
             continue
-        is_callers_time = row.party_a is caller and caller.kind in {_Kind.CALLER, _Kind.PHONE}
+        is_callers_time = row.party_a is caller and has_incoming_side
         row.facts.counted = {channel.name: span} | ({caller.name: span} if is_callers_time else {})
         if row is origin:
             _make_call(row, span, fields=removed)
@@ -201,8 +263,30 @@ def _count_outside(channel: _Channel) -> None:
             _make_call(row, span, fields=dialled.fields | removed, dialled=dialled, leg=origin.facts.leg)
 
 
+def _count_undialled(channel: _Channel) -> None:
+    """Make the calls of a channel whose dialling row has not arrived, unless it has the number of an extension."""
+    # Asterisk gives a dialled channel the called number as its caller ID.
+    number = _own_number(channel)
+    if number and not _is_long(number):
+        return
+    for span in _uncounted(channel, channel.rows):
+        if (row := _free_row(channel.rows, span)) is None:
+            continue
+        row.facts.counted = {channel.name: span}
+        written = row.facts.dialled or _NO_NUMBER
+        fields = _renamed(written, channel="", dstchannel=channel.name, src="", dst=number, lastdata="")
+        trunk_leg = Leg.TERMINATING if row.party_a is channel else Leg.ORIGINATING
+        leg = Leg.ORIGINATING if row.facts.leg in {trunk_leg, Leg.TRANSIT} else None
+        _make_call(row, span, fields=fields, dialled=Dialled("", number, fields), leg=leg)
+
+
+def _own_number(channel: _Channel) -> str:
+    """Return a channel's caller ID; empty if it is party A in no row."""
+    return next((row.facts.dialled.caller for row in channel.rows if row.party_a is channel and row.facts.dialled), "")
+
+
 def _is_origin(row: _Row) -> bool:
-    return row.party_b is not None and row.party_b.kind is _Kind.OUTSIDE and row.party_b.rows[0] is row
+    return row.party_b is not None and row.party_b.kind is _Kind.OUTSIDE and row.party_b.rows[:1] == [row]
 
 
 def _count_own_rows(channel: _Channel) -> None:
@@ -219,10 +303,9 @@ def _count_own_rows(channel: _Channel) -> None:
         if row.party_b is not None and not goes_to_phone:
             removed |= _renamed(row.facts.dialled or _NO_NUMBER, dstchannel="")
         if channel.kind is _Kind.UNKNOWN:
-            # It may turn out to be an outside channel, whose call then has these seconds.
+            # A party that was called has made no incoming call.
             removed |= _renamed(row.facts.dialled or _NO_NUMBER, channel="")
-        else:
-            row.facts.counted = {channel.name: span}
+        row.facts.counted = {channel.name: span}
         _make_call(row, span, fields=removed, last=last.call if last else None)
 
 
@@ -281,8 +364,10 @@ def _make_call(
     last: SourceCall | None = None,
 ) -> None:
     """Give a row its call. dialled: other numbers, with their ``leg``. last: the row with the channel's quality."""
-    call = row.call
-    assert call is not None
+    row.is_free = False
+    if (call := row.call) is None:
+        # An earlier row that waits gets its call when it is counted again.
+        return
     if not fields and span == (call.answer_ms, call.end_ms):
         row.result = call
         return

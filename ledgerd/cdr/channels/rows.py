@@ -10,7 +10,7 @@ import msgspec
 from ledger.cdr import Leg
 from ledgerd.cdr.platforms.amended_rows import FIELD
 from ledgerd.cdr.platforms.asterisk.adapter import plain_name
-from ledgerd.cdr.platforms.asterisk_rows_of_call import dials_long_number
+from ledgerd.cdr.platforms.asterisk_rows_of_call import ADAPTER_NAMES, dials_long_number
 from ledgerd.cdr.platforms.base import DocumentKind, decode_or_none
 from ledgerd.cdr.platforms.identifier_times import start_time_in_identifier
 from ledgerd.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM
@@ -25,6 +25,8 @@ MEETING_APPLICATIONS: Final = frozenset({"ConfBridge", "Park", "ParkedCall", "Br
 GAP_MS: Final = 2_000
 """The longest time between two rows of a channel. A later row is about another channel with the same name."""
 _NAMED_PEER: Final = re.compile(r"(?:PJSIP|SIP|IAX2)/(.+)-[0-9a-f]+")
+_CHANNELS_IN_TAG: Final = re.compile(r"(\w+/[^>]+)>(.*)@[^@]+")
+"""The From tag that Asterisk's adapters give a row. It is all that remains of a sensitive row's channels."""
 _LASTDATA_LENGTH_MAX: Final = 79
 """Asterisk cuts off longer arguments."""
 
@@ -70,6 +72,12 @@ class ChannelRow(msgspec.Struct, kw_only=True):
     sends_number: bool
     """The row itself shows that ``other`` is a trunk."""
     dialled: Dialled | None
+    begins_call: bool = False
+    """``channel`` is the oldest of all that it was connected with, so it is party A in each of its rows."""
+    is_sensitive: bool = False
+    """The row is recorded as it is, because its fields are gone."""
+    is_waiting: bool = False
+    """It has no call yet, because further rows of its channels are still to come."""
     counted: dict[str, Span] = {}
     """By channel."""
 
@@ -77,6 +85,11 @@ class ChannelRow(msgspec.Struct, kw_only=True):
     def begins_answered(self) -> bool:
         """Whether nothing rang, as when two channels that are up are bridged."""
         return self.answer_ms != 0 and self.answer_ms - self.setup_ms < 1000
+
+    @property
+    def is_bridged_to_local(self) -> bool:
+        """Whether party B is a Local channel that has answered."""
+        return self.is_bridged and self.other.startswith("Local/")
 
 
 def may_be_row(kind: int, document: bytes) -> bool:
@@ -88,7 +101,9 @@ def may_be_row(kind: int, document: bytes) -> bool:
 
 def read_channel_row(call: SourceCall) -> ChannelRow | None:
     """Return the row of a call; None if it is not an original row of Asterisk with its channel."""
-    is_candidate = call.raw.startswith("{") and not call.is_sensitive and call.platform != EXPORT_PLATFORM
+    if call.is_sensitive:
+        return _read_sensitive_row(call)
+    is_candidate = call.raw.startswith("{") and call.platform != EXPORT_PLATFORM
     written = decode_or_none(call.raw, dict[str, Any]) if is_candidate and "hannel" in call.raw else None
     if written is None or FIELD in written:
         return None
@@ -100,7 +115,7 @@ def read_channel_row(call: SourceCall) -> ChannelRow | None:
     has_number = is_dial and bool(number_sent_by_dial(arguments, other) or dials_long_number(arguments))
     route = {name: value for name, value in written.items() if plain_name(name) in ROUTE_FIELDS}
     return ChannelRow(
-        id=blake2b(without_export_id(call.raw).encode("utf-8", "replace"), digest_size=16).digest(),
+        id=_digest(without_export_id(call.raw)),
         call_id=call.call_id,
         linked_id=fields.get("linkedid", ""),
         channel=channel,
@@ -117,7 +132,41 @@ def read_channel_row(call: SourceCall) -> ChannelRow | None:
         dials_another=is_dial and _names_only_other_peers(arguments, other),
         sends_number=has_number or call.leg in {Leg.ORIGINATING, Leg.TRANSIT},
         dialled=Dialled(call.caller, call.callee, {name: str(value or "") for name, value in route.items()}),
+        begins_call=fields.get("linkedid", "") == fields.get("uniqueid") != "",
     )
+
+
+def _read_sensitive_row(call: SourceCall) -> ChannelRow | None:
+    channels = _CHANNELS_IN_TAG.fullmatch(call.from_tag) if call.platform in ADAPTER_NAMES else None
+    if channels is None:
+        return None
+    channel, other = channels.groups()
+    counted = Span(call.answer_ms, call.end_ms)
+    return ChannelRow(
+        id=_digest(f"{call.call_id}/{call.from_tag}/{call.invite_cseq}"),
+        call_id=call.call_id,
+        linked_id="",
+        channel=channel,
+        other=other,
+        setup_ms=call.setup_ms,
+        answer_ms=call.answer_ms,
+        end_ms=call.end_ms,
+        sequence=call.invite_cseq,
+        leg=call.leg,
+        is_bridged=bool(other and call.answer_ms),
+        is_meeting=False,
+        is_later_row=False,
+        is_dial=bool(other),
+        dials_another=False,
+        sends_number=True,
+        dialled=None,
+        is_sensitive=True,
+        counted={name: counted for name in (channel, other) if name and call.answer_ms},
+    )
+
+
+def _digest(text: str) -> bytes:
+    return blake2b(text.encode("utf-8", "replace"), digest_size=16).digest()
 
 
 def _is_later_row(fields: Mapping[str, str], setup_ms: int) -> bool:

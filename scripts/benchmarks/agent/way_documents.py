@@ -230,7 +230,8 @@ def _asterisk(record: CallRecord, call_id: str, caller: str, callee: str) -> byt
     durations = (
         (record.end_ms - begun_ms) // 1000 if begun_ms else 0 for begun_ms in (record.setup_ms, record.answer_ms)
     )
-    channels = "PJSIP/carrier-a-0000001a", "PJSIP/carrier-b-0000001b"
+    # Each call has channels of its own.
+    channels = f"PJSIP/carrier-a-{call_id[:8]}", f"PJSIP/carrier-b-{call_id[8:16]}"
     disposition = _DISPOSITIONS.get(record.sip_code, "FAILED")
     row = ["", caller, callee, "from-trunk", f'"" <{caller}>', *channels, "Dial", f"PJSIP/{callee}@carrier-b,60"]
     return _row([*row, start, answer, end, *durations, disposition, "DOCUMENTATION", call_id, "", "", call_id, 41])

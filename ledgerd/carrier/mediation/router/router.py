@@ -563,8 +563,9 @@ class Router(SpoolService):
 
     def _save_parts(self, db: sqlite3.Connection, step: SortedCalls) -> int:
         """Store the changes to the documents that wait for others of their call; return by how many they grow."""
+        # A row of Asterisk that goes on waiting is removed, and added again.
+        removed = self._waiting.remove(db, step.removed_parts)
         added = self._waiting.add(db, step.new_parts)
-        removed = self._waiting.remove(db, step.rejected_parts)
         joined = self._waiting.finish(db, step.joined_parts, step.now_ms + self._settings.times.keep_ms)
         self._waiting.postpone(db, step.postponed_parts)
         self._waiting.purge_finished(db, step.now_ms)

@@ -67,7 +67,7 @@ class SortedCalls:
     """New documents that wait for others of their call."""
     joined_parts: list[int] = field(default_factory=list)
     """With the next two, the numbers of waiting documents."""
-    rejected_parts: list[int] = field(default_factory=list)
+    removed_parts: list[int] = field(default_factory=list)
     postponed_parts: list[tuple[int, int]] = field(default_factory=list)
     channel_rows: list[ChannelRow] = field(default_factory=list)
     """The new rows of Asterisk, which are remembered."""
@@ -85,7 +85,7 @@ class SortedCalls:
     @property
     def changes_parts(self) -> bool:
         """Whether documents that wait for others of their call are added, changed or removed."""
-        return bool(self.new_parts or self.joined_parts or self.rejected_parts or self.postponed_parts)
+        return bool(self.new_parts or self.joined_parts or self.removed_parts or self.postponed_parts)
 
     def count_rows(self) -> list[RowCount]:
         """Return the fates of the rows, once the calls are delivered or held."""
@@ -196,7 +196,7 @@ class SortedCalls:
     def reject_call(self, routed: RoutedCall, reason: str) -> None:
         """Make the documents of a new or held call dead letters."""
         self.dead += [DeadLetter(document, kind, "building", reason) for kind, document in routed.documents]
-        self.rejected_parts += routed.parts
+        self.removed_parts += routed.parts
         routed.is_unreadable = True
         if routed.number:
             # Its row has to be deleted.
@@ -205,7 +205,7 @@ class SortedCalls:
     def reject_part(self, part: PendingDocument, reason: str) -> None:
         """Make a waiting document a dead letter."""
         self.dead.append(DeadLetter(part.document, part.kind, "building", reason))
-        self.rejected_parts.append(part.number)
+        self.removed_parts.append(part.number)
 
 
 def _stays_as_stored(held: RoutedCall, route: Route) -> bool:

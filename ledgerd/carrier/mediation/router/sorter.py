@@ -6,7 +6,7 @@ together, with the call and its route, and the chain's agent builds the record. 
 Source: docs/operate/service.md, "Where a call goes".
 """
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
 from typing import Final
 
@@ -81,12 +81,24 @@ class CallSorter:
             step.damaged_rows += damage.records
 
         results = [decode_worker_result(frame.prepared, trunks_version) if frame.prepared else None for frame in frames]
+        step.rows += self._sort_rows(frames, results, step)
+
+    def _sort_rows(
+        self, frames: Sequence[Frame], results: list[WorkerResult | None], step: SortedCalls, resumed_ms: int = 0
+    ) -> list[tuple[RowSource, RoutedCall | RowFate]]:
+        """Route documents or set them aside; return their fates. resumed_ms: as in ``ChannelHistory.count``."""
         sources = list(map(self._read_row, frames, results, strict=True))
-        counted = self.channels.count(frames, sources.__getitem__)
+        counted = self.channels.count(
+            frames, sources.__getitem__, region=self._times.region, unsaved=step.channel_rows, resumed_ms=resumed_ms
+        )
         step.channel_rows += counted.rows
         whole = dict[int, tuple[Frame, SourceCall]]()
         fates = dict[int, RoutedCall | RowFate]()
         for index, frame in enumerate(frames):
+            if index in counted.waiting:
+                step.new_parts.append(NewDocument.of_channel_row(frame, counted.waiting[index]))
+                fates[index] = "incomplete"
+                continue
             source = counted.changed.get(index, sources[index])
             if source is None:
                 fates[index] = "repeated"
@@ -113,7 +125,7 @@ class CallSorter:
                 fates[index] = routed = RoutedCall([(frame.kind, frame.document)], frame.time_ms, call.end_ms)
                 calls.append(WholeCall(routed, call, results[index]))
         step.add_new(calls)
-        step.rows += [(_origin_of(frame, sources[index]), fates[index]) for index, frame in enumerate(frames)]
+        return [(_origin_of(frame, sources[index]), fates[index]) for index, frame in enumerate(frames)]
 
     def _postpone_awaited(self, whole: Mapping[int, tuple[Frame, SourceCall]], step: SortedCalls) -> Container[int]:
         """Keep the complete calls that have to be joined with other documents first; return their indexes."""
@@ -160,6 +172,11 @@ class CallSorter:
         joined = list[WholeCall]()
         times = self.report_waits.times(step.now_ms)
         for parts in due:
+            if rows := self._parts.channel_rows_in(parts):
+                step.removed_parts += [part.number for part in parts]
+                # Their fates were counted when they arrived.
+                self._sort_rows(rows, [None] * len(rows), step, due_ms)
+                continue
             sources = []
             for part in parts:
                 source = self.parse(part.kind, part.document)

@@ -398,13 +398,35 @@ async def test_row_that_was_recorded_with_another_leg_adds_nothing(world, monkey
     rows = [(adapter.kind, row) for rows in rows_by_hang_up("park", "c", NOW_MS // 1000) for row in rows]
     with opened(world, options={adapter.kind: adapter}) as parts:
         with monkeypatch.context() as patched:
-            patched.setattr(channel_history.ChannelHistory, "count", lambda *_: channel_history.CountedRows())
+            patched.setattr(channel_history.ChannelHistory, "count", lambda *_, **__: channel_history.CountedRows())
             take(parts, *rows)
             await pass_time(parts, 60)
         recorded = records_of(world)
         take(parts, *rows)
         await pass_time(parts, 60)
         assert (len(recorded), records_of(world), letters(parts)) == (3, recorded, [])
+
+
+async def test_row_of_a_transferor_waits_over_a_restart_until_its_call_has_ended(world):
+    first, last = rows_by_hang_up("attended transfer", "c", world.wall_ms // 1000)
+    with opened(world) as parts:
+        take(parts, *((DocumentKind.ASTERISK_CSV, row) for row in first))
+        await pass_time(parts, 600)
+        assert (parts.waiting.count, records_of(world)) == (1, [])
+    with opened(world) as parts:
+        take(parts, *((DocumentKind.ASTERISK_CSV, row) for row in last))
+        for _ in range(2):
+            await pass_time(parts, 60)
+        assert sorted((record.end_ms - record.answer_ms) // 1000 for record in records_of(world)) == [60, 85]
+        assert (parts.waiting.count, letters(parts)) == (0, [])
+
+
+async def test_emergency_call_waits_for_no_other_row(world):
+    (row,), _ = rows_by_hang_up("attended transfer", "c", world.wall_ms // 1000 - 100)
+    with opened(world) as parts:
+        take(parts, (DocumentKind.ASTERISK_CSV, row.replace(OUTSIDE.encode(), b"urn:service:sos")))
+        await pass_time(parts, 1)
+        assert (parts.waiting.count, len(records_of(world))) == (0, 1)
 
 
 @pytest.mark.parametrize("is_erased", [False, True])

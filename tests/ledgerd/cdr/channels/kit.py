@@ -101,6 +101,11 @@ SCENARIOS = {
         {"a": 60},
         {"b": 60},
     ),
+    "Local channel that is optimised after a second": Scenario(
+        [Row("a", "L1", 0, 10, 11), Row("L2", "b", 0, 10, 11), Row("a", "b", 11, 11, 160, dialled="L1")],
+        {"a": 150},
+        {"b": 150},
+    ),
     "park": Scenario(
         [Row("a", "b", 0, 10, 20), Row("a", "", 20, 20, 80, "Park"), Row("a", "c", 80, 80, 140, "Park")],
         {"a": 130, "c": 60},
