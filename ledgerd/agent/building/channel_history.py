@@ -47,6 +47,9 @@ WAITING_KEY: Final = b"channel rows"
 """The ``NewDocument.call`` of all rows that wait. The rows of a channel belong to calls with different IDs."""
 ROWS_PER_CHANNEL_MAX: Final = 200
 """Limits the work for a name that many calls share, such as ``DAHDI/1-1``."""
+ID_BYTES: Final = 16
+NAME_BYTES: Final = 8
+"""Of a channel's hash. A collision only reads a row in vain."""
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(ChannelRow).decode
 
@@ -130,11 +133,16 @@ class ChannelHistory:
 
     def save(self, db: sqlite3.Connection, rows: Sequence[ChannelRow], now_ms: int) -> None:
         """Remember counted rows, in the open transaction of ``db``."""
-        for row in rows:
-            row_id = self._vault.content_hash(b"channel row/" + row.id)
-            body = self._vault.encrypt_with_member_secret(_encode(row), row_id)
-            names = self._hash(row.channel), self._hash(row.other) if row.other else None
-            db.execute("REPLACE INTO channel_row VALUES (?, ?, ?, ?, ?, ?)", (row_id, *names, row.end_ms, now_ms, body))
+        if not rows:
+            return
+        seal = self._vault.encrypt_with_member_secret
+        ids = [digest[:ID_BYTES] for digest in self._vault.content_hashes([b"channel row/" + row.id for row in rows])]
+        hashes = self._hash_channels(rows)
+        values = [
+            (row_id, hashes[row.channel], hashes.get(row.other), row.end_ms, now_ms, seal(_encode(row), row_id))
+            for row_id, row in zip(ids, rows, strict=True)
+        ]
+        db.executemany("REPLACE INTO channel_row VALUES (?, ?, ?, ?, ?, ?)", values)
 
     def delete_expired(self, now_ms: int) -> None:
         """Forget the rows that arrived more than KEEP_MS ago."""
@@ -158,19 +166,26 @@ class ChannelHistory:
                     db.execute("UPDATE channel_row SET body = ? WHERE id = ?", (sealed, row_id))
 
     def _rows_sharing_channels(self, rows: Sequence[ChannelRow]) -> dict[bytes, ChannelRow]:
-        setups_ms = {name: row.setup_ms for row in rows for name in (row.channel, row.other) if name}
+        hashes = self._hash_channels(rows)
+        setups_ms = {hashes[name]: row.setup_ms for row in rows for name in (row.channel, row.other) if name}
         query = """SELECT id, body FROM channel_row
             WHERE (channel = :name OR other = :name) AND end_ms BETWEEN :setup - :keep AND :setup + :keep
             ORDER BY abs(end_ms - :setup) LIMIT :limit"""
         bodies: dict[bytes, bytes] = {}
-        for some in batched(setups_ms.items(), 1000, strict=False):
+        for names in batched(setups_ms, 500, strict=False):
+            # Nearly all names are new, which one query shows for all of them.
+            known = f"""SELECT column1 FROM (VALUES {",".join(["(?)"] * len(names))})
+                WHERE EXISTS (SELECT 1 FROM channel_row WHERE channel = column1)
+                OR EXISTS (SELECT 1 FROM channel_row WHERE other = column1)"""  # noqa: S608 - only placeholders
             # Others get the vault's lock in between.
             with self._vault.read_connection() as db:
-                for name, setup_ms in some:
-                    values = {"name": self._hash(name), "setup": setup_ms, "keep": KEEP_MS}
+                for (name,) in db.execute(known, names).fetchall():
+                    values = {"name": name, "setup": setups_ms[name], "keep": KEEP_MS}
                     bodies.update(db.execute(query, values | {"limit": ROWS_PER_CHANNEL_MAX}))
         found = (_decode(self._vault.decrypt_with_member_secret(body, key)) for key, body in bodies.items())
         return {row.id: row for row in found}
 
-    def _hash(self, channel: str) -> bytes:
-        return self._vault.content_hash(b"channel/" + channel.encode("utf-8", "replace"))
+    def _hash_channels(self, rows: Sequence[ChannelRow]) -> dict[str, bytes]:
+        names = [name for row in rows for name in (row.channel, row.other) if name]
+        hashes = self._vault.content_hashes([b"channel/" + name.encode("utf-8", "replace") for name in names])
+        return {name: digest[:NAME_BYTES] for name, digest in zip(names, hashes, strict=True)}

@@ -21,10 +21,10 @@ Source: docs/connect/asterisk.md, "Transfers and conferences".
 
 import re
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from itertools import batched
+from itertools import batched, chain
 from typing import Final
 
 from msgspec.structs import replace
@@ -83,13 +83,39 @@ class _Row:
 
 
 def count_channels(
-    new: Sequence[tuple[ChannelRow, SourceCall]], earlier: Iterable[ChannelRow], may_wait: Callable[[ChannelRow], bool]
+    new: Sequence[tuple[ChannelRow, SourceCall]],
+    earlier: Collection[ChannelRow],
+    may_wait: Callable[[ChannelRow], bool],
 ) -> list[SourceCall | None]:
     """Return for each new row its call, which may be amended, or None if other rows' calls have all its seconds.
 
     Sets ``counted`` and ``is_waiting`` in the new rows. A waiting row has no call, and must be counted again later.
     earlier: rows that were counted before; any that is also new is counted again.
     """
+    uses = Counter(name for row in chain((row for row, _ in new), earlier) for name in (row.channel, row.other) if name)
+    results: list[SourceCall | None] = []
+    linked: list[int] = []
+    for index, (row, call) in enumerate(new):
+        results.append(call)
+        # Nearly every row is a whole call, and linking it would only cost time.
+        is_alone = uses[row.channel] == 1 and uses[row.other] <= 1
+        if not is_alone or row.is_later_row or row.is_meeting or row.is_sensitive:
+            linked.append(index)
+        elif row.answer_ms:
+            is_outside = bool(row.other) and _dials_outside(row, row.dialled)
+            row.counted = dict.fromkeys(
+                (row.channel, row.other) if is_outside else (row.channel,), Span(row.answer_ms, row.end_ms)
+            )
+    for index, result in zip(linked, _count_linked([new[index] for index in linked], earlier, may_wait), strict=True):
+        results[index] = result
+    return results
+
+
+def _count_linked(
+    new: Sequence[tuple[ChannelRow, SourceCall]], earlier: Iterable[ChannelRow], may_wait: Callable[[ChannelRow], bool]
+) -> list[SourceCall | None]:
+    if not new:
+        return []
     first_by_id: dict[bytes, tuple[ChannelRow, SourceCall]] = {}
     for pair in new:
         first_by_id.setdefault(pair[0].id, pair)
@@ -229,11 +255,18 @@ def _kind_of_party_b(row: ChannelRow, party_a: _Channel, *, has_other_rows: bool
     was_up_before = has_other_rows if row.dials_another else is_third_party and not row.is_dial
     if row.begins_answered and row.is_bridged and was_up_before:
         return _Kind.UNKNOWN
+    first = party_a.rows[0].facts.dialled if party_a.rows else None
+    return _Kind.OUTSIDE if _dials_outside(row, first) else _Kind.PHONE
+
+
+def _dials_outside(row: ChannelRow, first: Dialled | None) -> bool:
+    """first: the numbers in the first row of its party A."""
+    if row.sends_number:
+        return True
     dialled = row.dialled or _NO_NUMBER
     # A call from outside to a telephone has long numbers too, but the called one is the same in all its rows.
-    first = (party_a.rows[0].facts.dialled if party_a.rows else None) or dialled
-    is_dialled_inside = not _is_long(dialled.caller) or dialled.callee != first.callee
-    return _Kind.OUTSIDE if row.sends_number or (_is_long(dialled.callee) and is_dialled_inside) else _Kind.PHONE
+    is_dialled_inside = not _is_long(dialled.caller) or dialled.callee != (first or dialled).callee
+    return is_dialled_inside and _is_long(dialled.callee)
 
 
 def _is_long(number: str) -> bool:

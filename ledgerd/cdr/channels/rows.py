@@ -1,7 +1,7 @@
 """Reads what a row of Asterisk says about its two channels, whichever adapter or preset has parsed it."""
 
 import re
-from collections.abc import Mapping
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
@@ -20,11 +20,13 @@ from ledgerd.cdr.trunks.dial_targets import number_sent_by_dial
 
 ROUTE_FIELDS: Final = ("channel", "dstchannel", "src", "dst", "lastapp", "lastdata")
 """The fields by which a call's trunks and numbers are found."""
+_READ_FIELDS: Final = ("channel", "dstchannel", "lastapp", "lastdata", "disposition", "uniqueid", "linkedid")
 MEETING_APPLICATIONS: Final = frozenset({"ConfBridge", "Park", "ParkedCall", "Bridge", "BridgeWait"})
 """They connect channels that are up already, and dial nobody."""
 GAP_MS: Final = 2_000
 """The longest time between two rows of a channel. A later row is about another channel with the same name."""
 _NAMED_PEER: Final = re.compile(r"(?:PJSIP|SIP|IAX2)/(.+)-[0-9a-f]+")
+_IN_TARGETS: Final = re.compile(r"[/@&:]")
 _CHANNELS_IN_TAG: Final = re.compile(r"(\w+/[^>]+)>(.*)@[^@]+")
 """The From tag that Asterisk's adapters give a row. It is all that remains of a sensitive row's channels."""
 _LASTDATA_LENGTH_MAX: Final = 79
@@ -38,7 +40,7 @@ class Span(NamedTuple):
     until_ms: int
 
 
-class Dialled(msgspec.Struct, frozen=True):
+class Dialled(msgspec.Struct, frozen=True, gc=False):
     """The numbers and channels with which an outside call began."""
 
     caller: str
@@ -46,8 +48,8 @@ class Dialled(msgspec.Struct, frozen=True):
     fields: dict[str, str]
 
 
-class ChannelRow(msgspec.Struct, kw_only=True):
-    """A row of Asterisk, and which seconds of its channels are counted in its record."""
+class ChannelRow(msgspec.Struct, kw_only=True, array_like=True, gc=False):
+    """A row of Asterisk, and which seconds of its channels are counted in its record. Stored by position."""
 
     id: bytes
     call_id: str
@@ -107,17 +109,19 @@ def read_channel_row(call: SourceCall) -> ChannelRow | None:
     written = decode_or_none(call.raw, dict[str, Any]) if is_candidate and "hannel" in call.raw else None
     if written is None or FIELD in written:
         return None
-    fields = {plain_name(name): value for name, value in written.items() if isinstance(value, str)}
-    channel, other, _, _, application, arguments = (fields.get(name, "") for name in ROUTE_FIELDS)
-    if not channel or "disposition" not in fields:
+    names = _names_as_written(tuple(written))
+    channel, other, application, arguments, disposition, unique_id, linked_id = [
+        value if isinstance(value := written.get(name), str) else "" for name in names.read
+    ]
+    if not channel or not disposition:
         return None
     is_dial = application == "Dial" and bool(other)
-    has_number = is_dial and bool(number_sent_by_dial(arguments, other) or dials_long_number(arguments))
-    route = {name: value for name, value in written.items() if plain_name(name) in ROUTE_FIELDS}
+    has_number = is_dial and (dials_long_number(arguments) or bool(number_sent_by_dial(arguments, other)))
+    is_joined = linked_id not in {"", unique_id} and not channel.startswith("Local/")
     return ChannelRow(
         id=_digest(without_export_id(call.raw)),
         call_id=call.call_id,
-        linked_id=fields.get("linkedid", ""),
+        linked_id=linked_id,
         channel=channel,
         other=other,
         setup_ms=call.setup_ms,
@@ -125,14 +129,14 @@ def read_channel_row(call: SourceCall) -> ChannelRow | None:
         end_ms=call.end_ms,
         sequence=call.invite_cseq,
         leg=call.leg,
-        is_bridged=bool(other) and fields["disposition"].startswith("ANSWER"),
+        is_bridged=bool(other) and disposition.startswith("ANSWER"),
         is_meeting=application in MEETING_APPLICATIONS,
-        is_later_row=_is_later_row(fields, call.setup_ms),
+        is_later_row=is_joined and _is_older(unique_id, call.setup_ms),
         is_dial=is_dial,
         dials_another=is_dial and _names_only_other_peers(arguments, other),
         sends_number=has_number or call.leg in {Leg.ORIGINATING, Leg.TRANSIT},
-        dialled=Dialled(call.caller, call.callee, {name: str(value or "") for name, value in route.items()}),
-        begins_call=fields.get("linkedid", "") == fields.get("uniqueid") != "",
+        dialled=Dialled(call.caller, call.callee, {name: str(written[name] or "") for name in names.route}),
+        begins_call=linked_id == unique_id != "",
     )
 
 
@@ -169,10 +173,21 @@ def _digest(text: str) -> bytes:
     return blake2b(text.encode("utf-8", "replace"), digest_size=16).digest()
 
 
-def _is_later_row(fields: Mapping[str, str], setup_ms: int) -> bool:
-    unique_id = fields.get("uniqueid", "")
-    if fields.get("linkedid", "") in {"", unique_id} or fields["channel"].startswith("Local/"):
-        return False
+class _Names(NamedTuple):
+    read: list[str]
+    """Those of _READ_FIELDS."""
+    route: list[str]
+
+
+@lru_cache(maxsize=64)
+def _names_as_written(names: tuple[str, ...]) -> _Names:
+    written = {plain_name(name): name for name in names}
+    return _Names(
+        [written.get(name, name) for name in _READ_FIELDS], [name for name in names if plain_name(name) in ROUTE_FIELDS]
+    )
+
+
+def _is_older(unique_id: str, setup_ms: int) -> bool:
     created_ms = start_time_in_identifier(unique_id)
     return created_ms is not None and setup_ms - created_ms > GAP_MS
 
@@ -182,4 +197,4 @@ def _names_only_other_peers(arguments: str, channel: str) -> bool:
     targets = arguments.partition(",")[0]
     # A Local channel that was optimised away leaves no row of its own for the channel that it dialled.
     is_complete = 0 < len(targets) < _LASTDATA_LENGTH_MAX and "local/" not in targets.lower()
-    return peer is not None and is_complete and peer[1] not in re.split(r"[/@&:]", targets)
+    return peer is not None and is_complete and peer[1] not in _IN_TARGETS.split(targets)

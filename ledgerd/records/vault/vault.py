@@ -137,6 +137,7 @@ class Vault:
     Attributes:
         directory: The vault's directory.
         content_hash: Returns the 32-byte keyed hash of a document.
+        content_hashes: The same for each of several.
         erasure: Erases parties and months, and applies dispute holds and the retention policy.
         erasure_check: Checks that erased data is gone.
         erasure_reports: Reports erasures to the chain.
@@ -167,6 +168,7 @@ class Vault:
         self._converted_errors = self._files.converted_errors
         """Returns a context in which SQLite's errors become StoreError and its subclasses."""
         self.content_hash = self._files.names.content_hash
+        self.content_hashes = self._files.names.content_hashes
         self._sealing = AESGCM(derive_key(secret, "sealed"))
 
         self._segments = SegmentReader(self._files)
