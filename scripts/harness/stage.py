@@ -88,11 +88,13 @@ def play(
     keeps_running: bool = False,
     keeps_files: bool = False,
     keeps_failed: bool = False,
+    stop_others: Callable[[], None] = lambda: None,
 ) -> int:
     """Play what ``make`` returns in a folder of its own, and clear up; return the status for the shell.
 
     keeps_running: where it held, leave the nodes and their files. keeps_files: stop the nodes, leave the files;
     keeps_failed: where it did not hold.
+    stop_others: stops programs other than the nodes. Unlike the play's own clean-up, it cannot be interrupted.
     """
     for number in INTERRUPTIONS[1:]:
         signal.signal(number, _interrupt)
@@ -116,6 +118,7 @@ def play(
         for number in INTERRUPTIONS:
             signal.signal(number, signal.SIG_IGN)
         if status or not keeps_running:
+            stop_others()
             stop_all(made.nodes if made else [])
             if keeps_files or (keeps_failed and status == 1):
                 screen.say(f"the files are in {folder}")

@@ -43,6 +43,8 @@ RTP_PORTS = range(10_000, 32_000)
 RESERVED_MAX = 32
 """How many of its latest ports and ranges a process keeps reserved."""
 _reservations = deque[int]()
+_running_groups: set[int] = set()
+"""The process groups of the programs that were started and not stopped."""
 _BEGIN = random.choice(SINGLE_PORTS)  # noqa: S311 - a port, not a secret
 _SINGLE = cycle([*range(_BEGIN, SINGLE_PORTS.stop), *range(SINGLE_PORTS.start, _BEGIN)])
 
@@ -126,6 +128,7 @@ class Program:
                 # Its own process group: a Ctrl-C reaches the lab alone, which then ends its children in order.
                 start_new_session=True,
             )
+        _running_groups.add(process.pid)
         return cls(name, process, log)
 
     def output(self) -> str:
@@ -156,6 +159,14 @@ class Program:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(STOP_GRACE_S):
                     await self.process.wait()
+        _running_groups.discard(self.process.pid)
+
+
+def kill_running_programs() -> None:
+    """Kill every program that was not stopped. This needs no event loop, so it works after one was interrupted."""
+    while _running_groups:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(_running_groups.pop(), signal.SIGKILL)
 
 
 async def start_rtpengine(

@@ -22,7 +22,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 import msgspec  # noqa: E402
 from harness.local_processes import LocalNode, stop_all  # noqa: E402
 from harness.stage import STEP_SECONDS, NotHeld, Screen, final_height, held, play, start, until  # noqa: E402
-from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # noqa: E402
+from siplab.programs import NEEDED_MODULES, PHONE_MODULES, kill_running_programs, missing_packages  # noqa: E402
 
 from demos.demo.commitment import adopt_level, breach_level, check_report, write_report  # noqa: E402
 from demos.demo.forgery import forge_receipt, forge_record  # noqa: E402
@@ -438,7 +438,7 @@ def main(arguments: list[str] | None = None) -> int:
                 file=sys.stderr,
             )
             return 2
-        return play("demo", lambda folder, screen: Phones(options, folder, screen))
+        return play("demo", lambda folder, screen: Phones(options, folder, screen), stop_others=kill_running_programs)
     if options.arranged and (packages := missing_packages()):
         print(
             f"demo --calls requires programs that are not installed. Run: apt-get install {' '.join(packages)}",
@@ -446,7 +446,12 @@ def main(arguments: list[str] | None = None) -> int:
         )
         return 2
     steps = Settlement if options.settle else Arranged if options.arranged else Demo
-    return play("demo", lambda folder, screen: steps(options, folder, screen), keeps_running=options.keep)
+    return play(
+        "demo",
+        lambda folder, screen: steps(options, folder, screen),
+        keeps_running=options.keep,
+        stop_others=kill_running_programs,
+    )
 
 
 if __name__ == "__main__":

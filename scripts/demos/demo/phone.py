@@ -7,7 +7,7 @@ import secrets
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -103,16 +103,20 @@ class PhoneCarrier:
 
 @asynccontextmanager
 async def phone_carriers(
-    nodes: Sequence[ClusterNode], changes: Mapping[str, Mapping[str, str]] | None = None
+    nodes: Sequence[ClusterNode],
+    changes: Mapping[str, Mapping[str, str]] | None = None,
+    on_start: Callable[[LocalNode], object] = lambda _node: None,
 ) -> AsyncIterator[list[PhoneCarrier]]:
     """Run a carrier for each of CUSTOMERS, whose browsers can call each other, until the end. Raises NotHeld, LabError.
 
     nodes: of a cluster with the carriers as members. changes: to the settings of each carrier's proxy.
+    on_start: called with each node as it starts.
     """
     parts = zip(nodes, own_addresses(len(CUSTOMERS)), CUSTOMERS, strict=True)
     carriers = [PhoneCarrier(node, Border(place, node.home / "proxy"), customer) for node, place, customer in parts]
     try:
         for carrier in carriers:
+            on_start(carrier.node)
             start(carrier.node)
         for carrier in carriers:
             await asyncio.to_thread(carrier.node.wait_ready, STEP_SECONDS)
@@ -156,8 +160,7 @@ class Phones:
 
     async def _run(self) -> None:
         ended, loop = asyncio.Event(), asyncio.get_running_loop()
-        async with phone_carriers(self._cluster.nodes) as carriers:
-            self.nodes += [carrier.node for carrier in carriers]
+        async with phone_carriers(self._cluster.nodes, on_start=self.nodes.append) as carriers:
             for carrier in carriers:
                 name, number = carrier.customer.name, carrier.customer.number
                 self._screen.title(f"{name}, {number}, is a customer of {carrier.customer.carrier}:")

@@ -5,6 +5,7 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import pytest
 from harness.warm_start import run_program
 
 from tests.integration.project.script_kit import interrupt, left_running
+from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 PROGRAM = str(ROOT / "scripts" / "demos" / "demo" / "main.py")
@@ -112,6 +114,24 @@ def test_phone_demo_prints_two_browser_links(environment: dict[str, str]) -> Non
 def test_interrupted_demo_exits_with_130_and_cleans_up(environment: dict[str, str], number: signal.Signals) -> None:
     said = interrupt(*DEMO, environment=environment, after="records over the HTTP API", running=4, number=number)
     assert said == ("\ninterrupted\n", 130)
+
+
+@pytest.mark.system
+@pytest.mark.skipif(bool(missing_packages(PHONE_MODULES)), reason="Kamailio lacks modules")
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_phone_demo_cleans_up_if_interrupted_repeatedly_while_it_starts(
+    environment: dict[str, str], number: signal.Signals
+) -> None:
+    folder = Path(environment["TMPDIR"])
+    with subprocess.Popen([sys.executable, PROGRAM, "--phone"], env=environment, stdout=subprocess.DEVNULL) as demo:
+        try:
+            wait_until("Kamailio starts", lambda: any("kamailio.cfg" in line for line in left_running(folder)), 120)
+        finally:
+            for _ in range(3):
+                demo.send_signal(number)
+                time.sleep(0.01)
+        assert demo.wait(60) == 130
+    wait_until("all processes have ended", lambda: not left_running(folder), 5)
 
 
 @pytest.mark.parametrize(
