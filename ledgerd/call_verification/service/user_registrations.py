@@ -7,7 +7,7 @@ import asyncio
 import secrets
 from collections.abc import Callable
 from itertools import batched
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -37,6 +37,7 @@ from ledgerd.call_verification.registrations import (
     Registrations,
     UserLocation,
     make_registration,
+    number_hash,
 )
 from ledgerd.call_verification.service.call_messenger import CallMessenger
 from ledgerd.call_verification.service.certificate_keys import CertificateSigningKeys
@@ -46,7 +47,7 @@ from ledgerd.call_verification.ttl_cache import TTLCache
 LOOKUP_S: Final = 0.040
 """How long a proxy waits for another carrier's answer. A later answer is used for the next request."""
 CACHE_TTL_MS: Final = 30_000
-"""How long another carrier's answer is cached. A user who registers elsewhere meanwhile may miss calls."""
+"""How long another carrier's answer is cached. That carrier sends a new one if the address changes meanwhile."""
 NOT_FOUND_MS: Final = 5_000
 """How long it is remembered that nobody has registered, or that no answer came."""
 LOOKUPS_MAX: Final = 100_000
@@ -63,6 +64,13 @@ class _Lookup(msgspec.Struct, gc=False):
     is_done: asyncio.Event
     """The answer has come, or is not expected any more."""
     user: UserLocation | None = None
+
+
+class _Askers(NamedTuple):
+    """The members that may have cached where the user of a number is registered."""
+
+    digits: str
+    member_ids: set[str]
 
 
 class UserRegistrations:
@@ -93,6 +101,8 @@ class UserRegistrations:
         self.subscriptions = UserSubscriptions(self.user_key)
         self._lookups: TTLCache[_Lookup] = TTLCache(LOOKUPS_MAX)
         """Lookups by carrier and number."""
+        self._askers: TTLCache[_Askers] = TTLCache(LOOKUPS_MAX)
+        """By the hash of one of this carrier's numbers."""
         self._registering: dict[tuple[str, bytes], asyncio.Future[bool]] = {}
         """By carrier and id of the request: users who wait for the carrier's answer."""
         self._to_share: list[KeptRegistration] = []
@@ -198,9 +208,22 @@ class UserRegistrations:
 
     def _add(self, kept: KeptRegistration) -> bool:
         """Add a registration here and at this member's other nodes; return False if a later one is known."""
-        is_added = self.registrations.add(kept, now_ms=now_ms())
+        is_added = self._store(kept)
         if is_added:
             self._messenger.send(self._member_id() or "", kept)
+        return is_added
+
+    def _store(self, kept: KeptRegistration) -> bool:
+        """Add a registration here, and send a changed address to the members that have cached the earlier one."""
+        self._askers.expire(steady_ms())
+        askers = self._askers.get(kept.registration.number)
+        earlier = self._location(askers.digits) if askers else None
+        is_added = self.registrations.add(kept, now_ms=now_ms())
+        location = self._location(askers.digits) if askers else None
+        if askers and location and (earlier is None or earlier.address != location.address):
+            self._askers.set_expiry(kept.registration.number, steady_ms() + CACHE_TTL_MS)
+            for member_id in askers.member_ids:
+                self._messenger.send(member_id, FoundUser(askers.digits, location))
         return is_added
 
     # -- messages of other nodes ---------------------------------------------------------------------------------------
@@ -219,7 +242,7 @@ class UserRegistrations:
                 if answer is not None and not answer.done():
                     answer.set_result(is_kept == 1)
             case KeptRegistration() if member_id == self._member_id():
-                self.registrations.add(message, now_ms=now_ms())
+                self._store(message)
             case CalledNumbers(caller_id, numbers) if member_id == self._member_id():
                 for digits in numbers:
                     self.limits.refund(caller_id, digits)
@@ -236,6 +259,16 @@ class UserRegistrations:
         """Return where a user of this carrier is registered; None if unknown or the asking member is over its limit."""
         if self._carrier_of(digits) != self._member_id() or not self._count_lookup(member_id, digits):
             return None
+        location = self._location(digits)
+        if location is not None:
+            key = number_hash(self.registrations.chain_id, digits)
+            self._askers.expire(steady_ms())
+            askers = self._askers.get(key) or _Askers(digits, set())
+            askers.member_ids.add(member_id)
+            self._askers.put(key, askers, steady_ms() + CACHE_TTL_MS)
+        return location
+
+    def _location(self, digits: str) -> Location | None:
         user = self.find_known(digits)
         return None if user is None else Location(user.address, user.member_id, user.until_ms, int(user.is_by_user))
 
@@ -272,7 +305,7 @@ class UserRegistrations:
         except FieldError, BadSignature:
             return False
         kept = KeptRegistration(registration, carrier, member_id, registration.from_ms)
-        return carrier == self._member_id() and self.registrations.add(kept, now_ms=now_ms())
+        return carrier == self._member_id() and self._store(kept)
 
     # -- in the background ---------------------------------------------------------------------------------------------
 

@@ -131,6 +131,21 @@ async def test_lookup_is_answered_by_any_node_of_the_numbers_carrier(network: Ne
     assert not [message for name, message in network.sent if name == "charlie-1"]
 
 
+@pytest.mark.parametrize("node", ["alfa-1", "alfa-2", "charlie-1"])
+async def test_changed_address_replaces_a_cached_one_at_once(network: Network, node: str) -> None:
+    """Only members that have asked are told, wherever the user registers."""
+    bravo = network.nodes["bravo-1"]
+    await network.nodes["alfa-1"].register_signed(signed(network, "alfa"))
+    await bravo.find(NUMBER)
+    for address in ("sip:anna@192.0.2.8", "sip:anna@192.0.2.9"):
+        network.now_ms += CACHE_TTL_MS - 1
+        await network.nodes[node].register_signed(signed(network, node[:-2], address=address))
+        found = bravo.find_known(NUMBER)
+        assert found is not None
+        assert found.address == address
+    assert {name for name, message in network.sent if isinstance(message, FoundUser)} == {"bravo-1"}
+
+
 async def test_lookup_results_are_cached_briefly(network: Network) -> None:
     alfa, bravo = network.nodes["alfa-1"], network.nodes["bravo-1"]
     assert [await bravo.find(NUMBER) for _ in range(3)] == [None] * 3
