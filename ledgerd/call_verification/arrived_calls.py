@@ -19,6 +19,22 @@ FIRST_FAILURE: Final = 300
 """The lowest SIP response code that means that a call was not answered."""
 
 
+def make_call_end(announcement_id: bytes, sip_code: int, *, answer_ms: int, end_ms: int, duration_ms: int) -> CallEnd:
+    """Return the report on a call's end.
+
+    answer_ms, end_ms: when this node read the proxy's reports; ``answer_ms`` is 0 if there was none.
+    duration_ms: as the proxy measured it; 0 if it does not say.
+    """
+    if not answer_ms and FIRST_SUCCESS <= sip_code < FIRST_FAILURE:
+        # A proxy reports from several processes, so the end of a very short call can overtake its answer.
+        answer_ms = end_ms
+    if answer_ms and duration_ms:
+        # A report can be late but never early, so the one that implies the earlier answer is the more exact.
+        answer_ms = min(answer_ms, end_ms - duration_ms)
+        end_ms = answer_ms + duration_ms
+    return CallEnd(announcement_id, answer_ms, end_ms, sip_code)
+
+
 class ArrivedCall(msgspec.Struct, gc=False):
     """A call that another carrier announced in advance, and that has arrived and rings or was answered."""
 
@@ -90,7 +106,7 @@ class ArrivedCalls:
         return True
 
     def on_call_ended(
-        self, announcement_id: bytes, sip_code: int, *, now_ms: int, wall_ms: int
+        self, announcement_id: bytes, sip_code: int, *, now_ms: int, wall_ms: int, duration_ms: int = 0
     ) -> tuple[str, CallEnd] | None:
         """Remove a call that has ended; return the member that announced it, and the report on its end for that member.
 
@@ -101,12 +117,9 @@ class ArrivedCalls:
             # It arrived on several routes at once, and was answered on another one.
             return None
         self._calls.pop(announcement_id)
-        if not call.answer_ms and FIRST_SUCCESS <= sip_code < FIRST_FAILURE:
-            # A proxy reports from several processes, so the end of a very short call can overtake its answer.
-            call.answer_ms = wall_ms
-            call.answered_ms = now_ms
         end_ms = call.answer_ms + now_ms - call.answered_ms if call.answer_ms else wall_ms
-        return call.member_id, CallEnd(announcement_id, call.answer_ms, end_ms, sip_code)
+        end = make_call_end(announcement_id, sip_code, answer_ms=call.answer_ms, end_ms=end_ms, duration_ms=duration_ms)
+        return call.member_id, end
 
     def expire(self, now_ms: int) -> None:
         """Remove calls that are too old to be still going on."""

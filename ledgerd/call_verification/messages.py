@@ -52,6 +52,10 @@ class CallArrival(Wire, frozen=True):
     verdict: Verdict
     """``announced`` or ``altered``."""
     arrived_ms: TimeMs
+    """``REROUTED`` if the member that announced the call could not send it to the user's registered address."""
+
+
+REROUTED: Final = 0
 
 
 class CallEnd(Wire, frozen=True):

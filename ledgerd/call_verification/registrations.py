@@ -130,6 +130,17 @@ def make_registration(
     return bare if key is None else replace(bare, signature=key.sign(_registration_digest(chain_id, bare, member_id)))
 
 
+def read_address(chain_id: bytes, digits: str, registration: Registration) -> str | None:
+    """Return the SIP address in a registration; None if it is for another number, or cannot be in a SIP message."""
+    nonce = registration.place[:NONCE_BYTES]
+    encrypted = registration.place[NONCE_BYTES:]
+    try:
+        address = AESGCM(_address_key(chain_id, digits)).decrypt(nonce, encrypted, None).decode("latin-1")
+    except InvalidTag:
+        return None
+    return address if _ADDRESS.fullmatch(address) else None
+
+
 def _address_key(chain_id: bytes, digits: str) -> bytes:
     return hash_of("whereabouts", (chain_id, digits))
 
@@ -271,13 +282,8 @@ class Registrations:
         if kept is None:
             return None
         one = kept.registration
-        nonce = one.place[:NONCE_BYTES]
-        encrypted = one.place[NONCE_BYTES:]
-        try:
-            address = AESGCM(_address_key(self.chain_id, digits)).decrypt(nonce, encrypted, None).decode("latin-1")
-        except InvalidTag:
-            return None
-        if not _ADDRESS.fullmatch(address):
+        address = read_address(self.chain_id, digits, one)
+        if address is None:
             return None
         return UserLocation(address, kept.member_id, one.until_ms, one.card is not None)
 

@@ -77,6 +77,10 @@ class SentCall(msgspec.Struct, gc=False):
     """Another member that may get the call: the user is registered there, or the number is ported to it."""
     is_announced: bool = True
     """False if the call was not announced in time: then a missing report of its arrival proves nothing."""
+    is_located: bool = False
+    """The call goes straight to its user's address, so the callee's carrier may never see it."""
+    is_rerouted: bool = False
+    """The proxy asked for the user's address, but sent the call by its default route without one."""
     came_from: bytes = b""
     """For a forwarded call: the id under which it was announced before it was forwarded; empty for other calls."""
 
@@ -133,6 +137,11 @@ class SentCalls:
     def get(self, announcement_id: bytes) -> SentCall | None:
         """Return a call, or None."""
         return self._calls.get(announcement_id)
+
+    def is_rerouted(self, announcement_id: bytes) -> bool:
+        """Return whether a call is known, and took a default route instead of going to its user's address."""
+        call = self._calls.get(announcement_id)
+        return call is not None and call.is_rerouted
 
     def add(self, announcement_id: bytes, call: SentCall) -> None:
         """Add a call that is about to be announced."""
@@ -293,12 +302,15 @@ class SentCalls:
             return None
         return self._compare(announcement_id, call)
 
-    def on_call_ended(self, announcement_id: bytes, *, now_ms: int) -> CallMismatch | None:
-        """Record that this carrier's proxy saw a call end; return a mismatch with the other carrier's report if any."""
+    def on_call_ended(self, announcement_id: bytes, *, now_ms: int, duration_ms: int = 0) -> CallMismatch | None:
+        """Record that this carrier's proxy saw a call end; return a mismatch with the other carrier's report if any.
+
+        duration_ms: as the proxy measured it; 0 if it does not say.
+        """
         call = self._calls.get(announcement_id)
         if call is None or call.ended_ms:
             return None
-        call.ended_ms = now_ms
+        call.ended_ms = call.answered_ms + duration_ms if call.answered_ms and duration_ms else now_ms
         if self._by_caller.get(call.caller.encode()) == announcement_id:
             self._by_caller.pop(call.caller.encode())
         self._calls.set_expiry(announcement_id, now_ms + ENDED_MS)
@@ -327,10 +339,11 @@ class SentCalls:
             if call is not None and now_ms < call.answered_ms + self._arrival_ms:
                 break
             announcement_id = self._unconfirmed.popleft()
-            if call is None or not (call.arrived_ms or call.is_announced):
+            if call is None:
                 continue
             if not call.arrived_ms:
-                found.append(CallMismatch(NOT_ARRIVED, announcement_id, call))
+                if call.is_announced and not call.is_located:
+                    found.append(CallMismatch(NOT_ARRIVED, announcement_id, call))
             elif not call.talked_ms:
                 self._calls.pop(announcement_id)
                 found.append(CallMismatch(NOT_ANSWERED, announcement_id, call))

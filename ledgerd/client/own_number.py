@@ -131,7 +131,8 @@ class OwnNumber(Client):
             until_ms=until_ms,
             member_id=node["member_id"],
         )
-        answer: int = self._post_signed("", {"registration": registration})["until_ms"]
+        # With the number, the node can decrypt the address and check it.
+        answer: int = self._post_signed("", {"registration": registration, "number": f"+{self.digits}"})["until_ms"]
         self._renew_s = time.monotonic() + RENEW_S
         return answer
 
@@ -289,7 +290,9 @@ class CallScreener:
         elif kind == "ended":
             yield f"{call_id} ended: {event['sip_code']}"
             call_over = self._calls.pop(call_id, None)
-            if call_over is not None and self._receipts is not None:
+            if event.get("rerouted") and event["answer_ms"]:
+                yield f"{call_id} was answered on the carrier's default route, not at your address: no receipt"
+            elif call_over is not None and self._receipts is not None:
                 self._proving.submit(self._prove, call_over, event)
 
     def _screen(self, call: Call) -> str:

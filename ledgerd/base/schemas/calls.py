@@ -68,6 +68,8 @@ class EventRequest(Struct, forbid_unknown_fields=True):
     event: Literal["ringing", "answered", "ended"]
     sip_code: Annotated[int, Meta(ge=0, le=SIP_CODE_MAX)] = 0
     """The final SIP response code of a call that has ended."""
+    duration_ms: Annotated[int, Meta(ge=0, lt=2**31)] = 0
+    """The time from the answer to the end, as the proxy measured it. If 0, the node uses the times of the reports."""
 
 
 class CallWarning(Struct, gc=False):

@@ -180,7 +180,7 @@ class SignedRegistrationRequest(Struct, forbid_unknown_fields=True):
     registration: JsonObject
     """A `Registration` as readable JSON; see docs/spec/protocol.md. It contains only a hash of the number."""
     number: str = ""
-    """The phone number. Include it to request credentials for the carrier's WebRTC SIP proxy."""
+    """The phone number. Include it to have the address checked, and to get credentials for the WebRTC SIP proxy."""
 
 
 class RegisteredUntil(Struct):

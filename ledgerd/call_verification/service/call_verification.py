@@ -19,6 +19,7 @@ from ledgerd.call_verification.announcements import Announcements, IncomingCall
 from ledgerd.call_verification.arrived_calls import ArrivedCalls, ReportQueue
 from ledgerd.call_verification.impairments import Impairment
 from ledgerd.call_verification.messages import (
+    REROUTED,
     CallAnnouncement,
     CallArrival,
     CallConfirmation,
@@ -155,6 +156,7 @@ class CallVerification:
         to_header: str = "",
         is_located: bool = False,
         is_late: bool = False,
+        is_rerouted: bool = False,
     ) -> AnnouncementResult:
         """Announce a call to the callee's carrier, before the proxy sends it.
 
@@ -163,6 +165,7 @@ class CallVerification:
         to_header: the URI in ``To``, which the signature names; empty if it is the callee.
         is_located: the proxy is given the address of the called user.
         is_late: the proxy has sent the call without a response, although this node may have got its request.
+        is_rerouted: the proxy asked for the user's address, but has none for this call.
         """
         to = self.numbers.digits(callee)
         by = self.numbers.digits(caller)
@@ -190,7 +193,11 @@ class CallVerification:
         member_id, also_id = self._carriers_of(to, numbering) if to else ("", "")
         # Of a SIP URI only the host: a route is shown to people who must not see phone numbers.
         route = route.rpartition("@")[2][:TEXT_MAX]
-        call = SentCall(member_id, by or WITHHELD, to or "", call_id[:TEXT_MAX], route, steady_ms(), also_id=also_id)
+        call = self.sent.get(known_as) or SentCall(
+            member_id, by or WITHHELD, to or "", call_id[:TEXT_MAX], route, steady_ms(), also_id=also_id
+        )
+        call.is_located = is_located
+        call.is_rerouted = is_rerouted
         # [order] First: its CallArrival may be here before ``_send_to_either`` returns.
         if not known_as:
             self.sent.add(name, call)
@@ -446,22 +453,27 @@ class CallVerification:
         is_watched = self.fraud is not None and self.fraud.on_call_answered(announcement_id)
         return is_here or is_sent or is_watched
 
-    def on_call_ended(self, announcement_id: bytes, sip_code: int) -> bool:
-        """Record that a call has ended, and report it to the caller's carrier; return False if it is unknown."""
+    def on_call_ended(self, announcement_id: bytes, sip_code: int, duration_ms: int = 0) -> bool:
+        """Record that a call has ended, and report it to the caller's carrier; return False if it is unknown.
+
+        duration_ms: as the proxy measured it; 0 if it does not say.
+        """
         time_ms = steady_ms()
         is_sent = self.sent.get(announcement_id) is not None
         is_here = announcement_id in self.arrived
-        mismatch = self.sent.on_call_ended(announcement_id, now_ms=time_ms)
-        report = self.arrived.on_call_ended(announcement_id, sip_code, now_ms=time_ms, wall_ms=now_ms())
+        mismatch = self.sent.on_call_ended(announcement_id, now_ms=time_ms, duration_ms=duration_ms)
+        report = self.arrived.on_call_ended(
+            announcement_id, sip_code, now_ms=time_ms, wall_ms=now_ms(), duration_ms=duration_ms
+        )
         if report is not None:
             self._reports.add(*report)
-        placed = self.subscriptions.end_of_placed_call(announcement_id, sip_code)
+        placed = self.subscriptions.end_of_placed_call(announcement_id, sip_code, duration_ms)
         end = report[1] if report is not None else placed
         if end is not None:
             self.subscriptions.on_call_ended(end)
             if placed is not None or self.subscriptions.decisions.is_notified_elsewhere(announcement_id):
                 self._send_to_own_nodes(end)
-        self.direct.on_call_ended(announcement_id, sip_code)
+        self.direct.on_call_ended(announcement_id, sip_code, duration_ms)
         if not (is_sent or is_here):
             self.subscriptions.on_unknown_call_ended(announcement_id, sip_code)
         self._alarms.process_mismatch(mismatch)
@@ -561,6 +573,9 @@ class CallVerification:
 
     def _process_report(self, member_id: str, report: CallArrival | CallEnd) -> None:
         """Process another carrier's report that a call which this carrier has sent has arrived there, or has ended."""
+        if isinstance(report, CallArrival) and report.arrived_ms == REROUTED:
+            self.subscriptions.on_call_rerouted(member_id, report.announcement_id)
+            return
         if not self.direct.on_report(member_id, report) and member_id == self._member_id():
             self.subscriptions.on_report(report)
         if isinstance(report, CallArrival):
@@ -607,7 +622,10 @@ class CallVerification:
         if member_id == self._member_id():
             # The messenger has sent it to the other nodes of this member; the call may come to proxies of any.
             self.on_message(member_id, message)
-            return True
+            is_sent = True
+        # This follows every repetition too, because any of them may be the first that the user hears of the call.
+        if isinstance(message, CallAnnouncement) and self.sent.is_rerouted(message.announcement_id):
+            self._send(member_id, CallArrival(message.announcement_id, Verdict.ANNOUNCED, REROUTED))
         return is_sent
 
     def _send_to_own_nodes(self, message: CallArrival | CallEnd) -> None:

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledgerd.base.runtime.clock import now_ms, steady_ms
-from ledgerd.call_verification.arrived_calls import FIRST_FAILURE, FIRST_SUCCESS
+from ledgerd.call_verification.arrived_calls import FIRST_FAILURE, make_call_end
 from ledgerd.call_verification.messages import (
     CallAnnouncement,
     CallArrival,
@@ -119,16 +119,16 @@ class DirectCalls:
         if call is not None and not call.answer_ms:
             call.answer_ms = now_ms()
 
-    def on_call_ended(self, announcement_id: bytes, sip_code: int) -> None:
+    def on_call_ended(self, announcement_id: bytes, sip_code: int, duration_ms: int = 0) -> None:
         """Report to the user's carrier that a call has ended, unless it was answered on another route and goes on."""
         call = self._calls.get(announcement_id)
         if call is None or (call.answer_ms and sip_code >= FIRST_FAILURE):
             return
         self._calls.pop(announcement_id)
-        end_ms = now_ms()
-        # A proxy reports from several processes, so the end of a very short call can overtake its answer.
-        answer_ms = call.answer_ms or (end_ms if FIRST_SUCCESS <= sip_code < FIRST_FAILURE else 0)
-        self._report_end(call.member_id, CallEnd(announcement_id, answer_ms, end_ms, sip_code), END_REPEATS)
+        end = make_call_end(
+            announcement_id, sip_code, answer_ms=call.answer_ms, end_ms=now_ms(), duration_ms=duration_ms
+        )
+        self._report_end(call.member_id, end, END_REPEATS)
 
     def repeat_ends(self) -> None:
         """Send the reports of ended calls that are due again."""

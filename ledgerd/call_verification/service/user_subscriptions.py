@@ -19,7 +19,7 @@ import msgspec
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.http.errors import Overloaded, TooManyRequests
 from ledgerd.base.runtime.clock import now_ms, steady_ms
-from ledgerd.call_verification.arrived_calls import FIRST_FAILURE
+from ledgerd.call_verification.arrived_calls import FIRST_FAILURE, make_call_end
 from ledgerd.call_verification.messages import CallAnnouncement, CallArrival, CallDecision, CallEnd, PlacedCall, Verdict
 from ledgerd.call_verification.sent_calls import ANSWERED_CALL_TTL_MS
 from ledgerd.call_verification.service.user_decisions import SCREENING_MS, UNDECIDED_MS, UserDecisions
@@ -87,6 +87,8 @@ class UserCall(msgspec.Struct, gc=False):
     """A proxy has asked for the verdict, or has sent the call straight to the user's phone."""
     is_direct: bool = False
     """Only the announcing member has reported the arrival; see ``direct_calls``."""
+    is_rerouted: bool = False
+    """The call was meant for the user's registered address, but took a default route. Anybody may have answered it."""
     end: CallEnd | None = None
     commitment: bytes = b""
     """The call's commitment in the record that the user has submitted; empty if there is none."""
@@ -207,6 +209,7 @@ class UserSubscriptions:
             "at_ms": call.began_ms,
             "verdict": call.verdict,
             "refused": call.is_refused_on_arrival,
+            "rerouted": call.is_rerouted,
             "declined": bool(call.is_refused),
             "decline_until_ms": call.began_ms + UNDECIDED_MS if may_refuse else 0,
             "answer_ms": call.end.answer_ms if call.end else call.answer_ms,
@@ -399,7 +402,14 @@ class UserSubscriptions:
                 call.answer_ms = now_ms()
                 self._notify_state(announcement_id, is_caller, call)
 
-    def end_of_placed_call(self, announcement_id: bytes, sip_code: int) -> CallEnd | None:
+    def on_call_rerouted(self, member_id: str, announcement_id: bytes) -> None:
+        """Record that the member that announced a call could not send it to the user's registered address."""
+        call = self._calls.get(announcement_id)
+        if call is not None and call.carrier == member_id and not call.is_rerouted:
+            call.is_rerouted = True
+            self._notify_state(announcement_id, is_caller=False, call=call)
+
+    def end_of_placed_call(self, announcement_id: bytes, sip_code: int, duration_ms: int = 0) -> CallEnd | None:
         """Return the report that a call which a user placed has ended.
 
         Returns None if the call is unknown or has ended before, or if it was answered on another route and goes on.
@@ -407,7 +417,9 @@ class UserSubscriptions:
         call = self.find_call(announcement_id, is_caller=True)
         if call is None or call.end is not None or (call.answer_ms and sip_code >= FIRST_FAILURE):
             return None
-        return CallEnd(announcement_id, call.answer_ms, now_ms(), sip_code)
+        return make_call_end(
+            announcement_id, sip_code, answer_ms=call.answer_ms, end_ms=now_ms(), duration_ms=duration_ms
+        )
 
     def is_deciding(self, announcement_id: bytes) -> bool:
         """Return whether a subscribed program that screens calls may still decide about a call."""
@@ -452,7 +464,8 @@ class UserSubscriptions:
             if call is not None and call.end is None:
                 call.end = message
                 self._calls.set_expiry(_call_end_key(message.announcement_id, is_caller), steady_ms() + RECORD_MS)
-                self._notify_step(call.number, message.announcement_id, {"event": "ended", **times})
+                rerouted = {"rerouted": True} if call.is_rerouted else {}
+                self._notify_step(call.number, message.announcement_id, {"event": "ended", **times, **rerouted})
                 self._notify_state(message.announcement_id, is_caller, call)
 
     def on_report(self, message: CallArrival | CallEnd) -> None:

@@ -22,10 +22,15 @@ const OUTCOMES_BY_SIP_CODE = { 486: "busy", 600: "busy", 603: "refused", 607: "r
 
 /** @typedef {import("./open_calls.js").OpenCall} OpenCall */
 
+/** Return whether another phone than this page or its softphone answered a call. @param {OpenCall} call */
+function isAnsweredElsewhere(call) {
+  return Boolean(call.answer_ms) && call.direction === "in" && (!call.isOnSoftphone || Boolean(call.rerouted));
+}
+
 /** Return a call's outcome for the history. @param {OpenCall} call */
 function outcomeOf(call) {
   if (call.outcome) return call.outcome;
-  if (call.answer_ms) return call.direction === "in" && !call.isOnSoftphone ? "elsewhere" : "answered";
+  if (call.answer_ms) return isAnsweredElsewhere(call) ? "elsewhere" : "answered";
   // The page that placed it was closed.
   if (call.direction === "out") return "cancelled";
   const hasReachedProxy = call.verdict || call.end_ms;
@@ -226,16 +231,17 @@ export class FollowedCalls {
     const { end_ms: endMs = 0, answer_ms: answerMs, at_ms: atMs, direction, other } = call;
     const isFinished = Boolean(endMs || call.outcome);
     const talkMs = call.talk_ms ?? (answerMs && endMs ? endMs - answerMs : 0);
+    const needsReceipt = call.isOnSoftphone && endMs && !isAnsweredElsewhere(call);
     const entry = { id: call.historyId, at_ms: atMs, other, own: `+${this.own.digits}`, direction, talk_ms: talkMs };
     const keep = (receipt) => saveReceipt(this.chain, { ...entry, outcome: outcomeOf(call), receipt });
     const onMade = (made) => saveCall(this.key, Object.assign(call, { made }));
     try {
       await keep(null);
-      if (call.isOnSoftphone && endMs) {
+      if (needsReceipt) {
         await keep(await this.own.prove({ ...call, caller: other }, call, { made: call.made, onMade }));
       }
     } catch (error) {
-      if (call.isOnSoftphone && endMs && isTemporary(error, endMs)) return false;
+      if (needsReceipt && isTemporary(error, endMs)) return false;
       const { message } = /** @type {Error} */ (error);
       this.onError(`The call with ${other || "a withheld number"} could not be saved in full: ${message}`);
     }

@@ -1,7 +1,7 @@
 // "My number": creates a key, reads its certificate, shows calls as they arrive, and stores a receipt of each.
 // Source: docs/connect/own-number.md.
 
-import { fetchJson, fetchText, readStored, store } from "../lib/api.js";
+import { fetchText, readStored, store } from "../lib/api.js";
 import { BlockList, readBlockList } from "./block_list.js";
 import { loadKeys, replaceKeys, saveKeys } from "./browser_storage.js";
 import { showHistory } from "./call_history.js";
@@ -13,7 +13,7 @@ import { liveCallRows } from "./number_calls.js";
 import { digitsOf, isLasting, OwnNumber, readCertificate, wait } from "./own_number.js";
 import { generateKey, publicKeyOf } from "../protocol/p256.js";
 import { loadAccount, lockName } from "./phone_account.js";
-import { readSoftphoneAddress } from "./softphone_address.js";
+import { completeSoftphoneAddress } from "./softphone_address.js";
 import { addStyle, whyNotSecure } from "../chain/proof.js";
 import { toHex } from "../protocol/wire.js";
 
@@ -30,13 +30,11 @@ export async function mountNumber(container) {
     return;
   }
   const { chainId } = await readGenesis(await fetchText("v1/genesis"));
-  const { phone } = await fetchJson("v1/registrations/own/challenge");
-  await new NumberPage(container, chainId, phone?.address ?? "").show();
+  await new NumberPage(container, chainId).show();
 }
 
 class NumberPage {
-  constructor(container, chainId, proxy) {
-    this.proxy = proxy;
+  constructor(container, chainId) {
     this.container = container;
     this.chainId = chainId;
     // Beside the key of "My call", which signs records.
@@ -112,7 +110,7 @@ class NumberPage {
     const { account, chainId } = this;
     const certificate = text.trim() || !account ? readCertificate(text) : account.certificate;
     const pair = certificate.public_key === account?.certificate.public_key ? account.pair : this.keys.pair;
-    return new OwnNumber({ chainId, pair, number, certificate, address: readSoftphoneAddress(address, `+${digitsOf(number)}`, this.proxy) });
+    return new OwnNumber({ chainId, pair, number, certificate, address: completeSoftphoneAddress(address, `+${digitsOf(number)}`) });
   }
 
   /** Listen with the values of the form, instead of any earlier ones. */
@@ -122,10 +120,18 @@ class NumberPage {
     try {
       own = this.ownNumber(typed);
       readBlockList(refuse);
+      setContent(this.said, h("p", null, "Connecting…"));
+      // An address that the node refuses must not end the listening. `follow` retries if the node does not respond.
+      await own.register().catch((error) => {
+        if (isLasting(error)) throw error;
+      });
     } catch (error) {
-      this.showError(`${error.message}${this.stop?.signal.aborted === false ? " The earlier settings still apply." : ""}`);
+      const isListening = this.stop?.signal.aborted === false;
+      this.showError(isListening ? `${error.message.replace(/\.$/, "")}. The earlier settings still apply.` : error.message);
       return;
     }
+    // The user may have left the page while the node was responding.
+    if (!this.form.isConnected) return;
     const earlier = this.stop;
     const stop = this.stop = new AbortController();
     // Calls are only shown in this view.
@@ -134,7 +140,6 @@ class NumberPage {
       store("sessionStorage", LISTENING_KEY, "");
     };
     addEventListener("hashchange", leave, { signal: stop.signal });
-    setContent(this.said, h("p", null, "Connecting…"));
     try {
       const blockList = new BlockList(this.chain, `+${own.digits}`);
       await blockList.save(refuse);

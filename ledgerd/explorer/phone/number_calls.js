@@ -9,7 +9,7 @@ const DECLINE_MS = 5_000;
 
 /** @param {OpenCall} call @param {number} nowMs */
 function stateText(call, nowMs) {
-  if (call.answer_ms) return "answered";
+  if (call.answer_ms) return call.rerouted ? "answered elsewhere" : "answered";
   if (call.problem && !call.declined) return call.problem;
   if (call.refusal || call.declined || call.refused) {
     const isOverdue = call.declined && nowMs > (call.declinedAtMs ?? call.at_ms) + DECLINE_MS;

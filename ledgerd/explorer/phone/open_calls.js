@@ -16,6 +16,7 @@ const CALLS_MAX = 100;
  * @property {string} [verdict]
  * @property {boolean} [refused]
  * @property {boolean} [declined]
+ * @property {boolean} [rerouted]
  * @property {number} [decline_until_ms]
  * @property {number} [answer_ms]
  * @property {number} [end_ms]

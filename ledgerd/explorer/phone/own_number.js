@@ -74,7 +74,7 @@ export class OwnNumber {
     if (certificate.public_key !== toHex(await publicKeyOf(this.pair))) throw new LastingError("This certificate is for a different key.");
     // The node's clock is used, because the user's may be wrong.
     const askedMs = Date.now();
-    const { now_ms: fromMs, member_id: memberId, phone: proxy } = await fetchJson(`${REGISTRATION_PATH}/challenge`);
+    const { now_ms: fromMs, member_id: memberId } = await fetchJson(`${REGISTRATION_PATH}/challenge`);
     this.clockOffsetMs = Math.round(fromMs - (askedMs + Date.now()) / 2);
     if (certificate.until_ms <= fromMs) throw new LastingError("This certificate has expired. Ask your carrier for a new one.");
     const untilMs = Math.min(fromMs + REGISTRATION_LIFETIME_MS, certificate.until_ms);
@@ -87,9 +87,8 @@ export class OwnNumber {
     const registration = {
       number: certificate.number, place: toHex(place), from_ms: fromMs, until_ms: untilMs, card: certificate, signature,
     };
-    // Nodes without a proxy for telephones in browsers may not know the field `number`.
-    const named = proxy ? { number: `+${digits}` } : {};
-    const { until_ms: until, phone = null } = await post(REGISTRATION_PATH, { registration, ...named });
+    // With the number, the node can decrypt the address and check it.
+    const { until_ms: until, phone = null } = await post(REGISTRATION_PATH, { registration, number: `+${digits}` });
     this.phone = phone;
     this.renewMs = Date.now() + RENEW_MS;
     return until;

@@ -5,6 +5,7 @@ import os
 import random
 import re
 import signal
+import time
 from contextlib import AsyncExitStack, contextmanager
 from types import SimpleNamespace
 from typing import NamedTuple
@@ -25,6 +26,8 @@ from demos.demo.phone import ANNA, BEN, make_phone_cluster, phone_carriers  # is
 pytestmark = [*needs_phones, pytest.mark.system("baresip")]
 CLEO = BEN._replace(number="+493023125102")
 """A customer of Ben's carrier who uses the Phone page. Ben uses My number."""
+NEWCOMERS = {"alpha": BEN._replace(number="+493023125103"), "beta": BEN._replace(number="+493023125104")}
+"""Users of My number whose addresses Anna's carrier has not cached, by the carrier that stalls in their test."""
 STALL_S = 7
 """Longer than a proxy waits for a response."""
 MODEL = {
@@ -41,8 +44,12 @@ REGISTER = """async ([number, address]) => {
     const { OwnNumber } = await import("./explorer/phone/own_number.js");
     const { fromHex } = await import("./explorer/protocol/wire.js");
     const { chain_id: chain } = await (await fetch("v1/genesis")).json();
-    await new OwnNumber({ ...await loadAccount(chain), chainId: fromHex(chain), number, address }).register();
+    const own = new OwnNumber({ ...await loadAccount(chain), chainId: fromHex(chain), number, address });
+    const send = window.fetch;
+    window.fetch = (path, init) => send(path, { ...init, body: init.body?.replace(/,"number":"\\+\\d+"/, "") });
+    await own.register().finally(() => { window.fetch = send; });
 }"""
+"""Registers without the optional number, so that the node cannot check the address."""
 
 
 class Order(NamedTuple):
@@ -77,7 +84,9 @@ async def world(browser, tmp_path_factory):
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         softphone = await enter(running_softphone(folder / "softphone", ["ben", BEN.number, "1001"]))
-        platform = await enter(running_softphone(folder / "platform", [BEN.number]))
+        platform = await enter(
+            running_softphone(folder / "platform", [one.number for one in (BEN, *NEWCOMERS.values())])
+        )
         nodes = make_phone_cluster(folder / "network").nodes
         alpha, beta = await enter(phone_carriers(nodes, {"beta": {"CUSTOMERS": f'"sip:{platform.address}"'}}))
         anna, ben = await enter(telephone(browser, alpha)), await enter(telephone(browser, beta))
@@ -94,8 +103,8 @@ async def world(browser, tmp_path_factory):
         assert errors == []
 
 
-async def listen(page, address, blocked="", answer="Listening while"):
-    await expect(page.get_by_label("My number")).to_have_value(BEN.number)
+async def listen(page, address, blocked="", answer="Listening while", number=BEN.number):
+    await expect(page.get_by_label("My number")).to_have_value(number)
     await page.get_by_label("My SIP address").fill(address)
     await page.get_by_label("Block numbers").fill(blocked)
     await page.locator("[data-said]").evaluate("(said) => said.replaceChildren()")
@@ -223,13 +232,57 @@ async def test_blocked_caller_is_listed_once_if_a_node_stalls(world, stalled, ha
         await asyncio.sleep(STALL_S)
     # The pause must include the process that answers the proxy.
     await until(lambda: "calls: no answer from the node" in world.carriers[stalled].border.log())
-    # The callee's proxy answers 487 if it is the one that stops the ringing.
-    await expect_one_more(world.anna, counts[world.anna], customer.number, "Declined|No answer")
+    await expect_one_more(world.anna, counts[world.anna], customer.number, "Declined")
     # The proxy repeats its announcement within this time.
     await asyncio.sleep(4)
     await expect_one_more(callee, counts[callee], ANNA.number, "Blocked")
     await expect_quiet(world, counts)
     await block("")
+
+
+@pytest.mark.parametrize("stalled", ["alpha", "beta"])
+async def test_call_that_the_default_route_answers_is_not_the_users(browser, world, stalled):
+    """Without the softphone's address, the proxies send even a blocked caller to the callee's platform."""
+    anna, beta = world.anna, world.carriers["beta"]
+    beta.customer = customer = NEWCOMERS[stalled]
+    async with telephone(browser, beta) as callee:
+        await expect(callee.locator("[data-line=ready]")).to_be_visible()
+        await callee.get_by_role("link", name="My number").click()
+        await listen(callee, f"ben@{world.softphone.address}", ANNA.number, number=customer.number)
+        counts = {page: await count_entries(page) for page in (anna, callee)}
+        with paused(world.carriers[stalled]):
+            await dial(anna, customer)
+            await until(lambda: world.platform.has_call)
+            world.platform.command("accept")
+            await expect(anna.locator(".clock")).to_have_text(re.compile("0:0[2-9]"))
+        await expect(callee.locator("[data-call]")).to_be_visible()
+        assert not world.softphone.has_call
+        await anna.get_by_role("button", name="Hang up").click()
+        await expect_one_more(anna, counts[anna], customer.number, "Outgoing")
+        await expect_one_more(callee, counts[callee], ANNA.number, "Answered elsewhere")
+        await expect_quiet(world, counts)
+        await expect(entries(callee).first).to_contain_text("no receipt")
+
+
+async def test_duration_does_not_depend_on_when_the_node_reads_the_end(world):
+    anna, ben = world.anna, world.ben
+    count = await count_entries(ben)
+    await dial(anna, BEN)
+    await until(lambda: world.softphone.has_call)
+    accepted_s = time.monotonic()
+    world.softphone.command("accept")
+    await expect(anna.locator(".clock")).to_have_text(re.compile("0:0[3-9]"))
+    with paused(world.carriers["alpha"]):
+        await anna.get_by_role("button", name="Hang up").click()
+        await until(lambda: not world.softphone.has_call)
+        longest_s = time.monotonic() - accepted_s
+        await asyncio.sleep(STALL_S)
+    await expect_one_more(ben, count, ANNA.number, "Incoming")
+    await expect(entries(ben).first).to_contain_text("proven")
+    shown = re.search(r"· ([\d.]+)\ss proven", await entries(ben).first.inner_text())
+    assert 2 <= float(shown[1]) <= longest_s + 1
+    alarms = await asyncio.to_thread(world.carriers["alpha"].node.client.get, "/v1/calls/alarms")
+    assert alarms["alarms"] == []
 
 
 @pytest.mark.parametrize(
@@ -238,10 +291,10 @@ async def test_blocked_caller_is_listed_once_if_a_node_stalls(world, stalled, ha
         ("sip:1001@{softphone}", "could be another customer's number"),
         (f"sip:{CLEO.number}@{{softphone}};transport=udp", "could be another customer's number"),
         (f"sip:{BEN.number[1:]}@{{softphone}}", f"or use {BEN.number}"),
-        ("hello", "as name@host"),
+        ("hello", "as sip:name@host"),
         ("sip:ben@{proxy}", "is your carrier's proxy"),
         ("sips:ben@{softphone}", "not TLS"),
-        ("sip:ben@{softphone};user=phone", "Remove “;user=phone”"),
+        ("sip:ben@{softphone};user=phone", "Remove ;user=phone"),
         ("sip:b%65n@{softphone}", "must start with a letter"),
         (f"sip:{BEN.number}@{{softphone}}", ""),
         ("<SIP:ben@{softphone};transport=TCP>", ""),

@@ -55,6 +55,18 @@ SIP/2.0 200 OK
 Content-Length: 0
 ]]></send></scenario>"""
 RINGS = PHONES["rings"].replace("CSeq: 1 INVITE", "CSeq: [cseq] INVITE").replace("CSeq: 1 CANCEL", "[last_CSeq:]")
+REJECTS = """<?xml version="1.0"?><scenario name="softphone">
+<recv request="INVITE"/>
+<send><![CDATA[
+SIP/2.0 {status}
+[last_Via:]
+[last_From:]
+[last_To:];tag=softphone
+[last_Call-ID:]
+[last_CSeq:]
+Content-Length: 0
+]]></send>
+<recv request="ACK"/></scenario>"""
 
 
 @asynccontextmanager
@@ -198,6 +210,20 @@ async def test_browser_call_to_a_softphone_obeys_the_user(
     assert number in await receipt_of(ben, phones, tmp_path)
 
 
+@pytest.mark.parametrize(
+    ("status", "made", "received"),
+    [("603 Decline", "Declined", "Declined by you"), ("486 Busy Here", "Busy", "Missed, line busy")],
+)
+async def test_rejection_on_the_softphone_is_listed_by_its_status(
+    phones, softphone_port, tmp_path, *, status, made, received
+):
+    await listen(phones.ben, f"sip:ben@127.0.0.1:{softphone_port}")
+    async with sipp(tmp_path, "softphone", REJECTS.format(status=status), "-i", "127.0.0.1", "-p", softphone_port):
+        await dial(phones.anna, BEN)
+    await expect(phones.anna.locator(".history > li").first).to_contain_text(f"{BEN.number} · {made} ·")
+    await expect(phones.ben.locator(".history > li").first).to_contain_text(f"{ANNA.number} · {received} ·")
+
+
 @pytest.mark.parametrize("caller_carrier", ["own", "other"])
 async def test_ordinary_caller_is_stopped_by_the_user(phones, softphone_port, tmp_path, caller_carrier):
     """Ben's carrier sends the call to its platform, which is SIPp here, and rings until it is cancelled."""
@@ -205,7 +231,7 @@ async def test_ordinary_caller_is_stopped_by_the_user(phones, softphone_port, tm
     carrier, number = (beta, NEIGHBOUR.number) if caller_carrier == "own" else (phones.alpha, ANNA.number)
     await listen(ben, f"sip:ben@127.0.0.1:{softphone_port}")
     calls = (
-        place("", pause_ms=0, final=603 if carrier is beta else 487).replace(CALLER, number).replace(CALLED, BEN.number)
+        place("", pause_ms=0, final=603 if carrier is beta else 403).replace(CALLER, number).replace(CALLED, BEN.number)
     )
     proxy = ":".join(map(str, carrier.border.address))
     async with (

@@ -117,6 +117,11 @@ def test_documented_commands_screen_calls_and_save_receipts(node: DevNode, tmp_p
             f"{taken} ended: 200\n",
             f"receipt of {taken}: receipts/{taken}.json\n",
         ]
+        late = json.dumps({"caller": FRIEND, "callee": NUMBER, "locate": True, "late": True}).encode()
+        rerouted = node.client.post("/v1/calls", late, content_type="application/json")["id"]
+        node.client.get(f"/v1/calls/{rerouted}/ended?sip_code=200")
+        assert [next(lines) for _ in range(3)][-1].endswith("default route, not at your address: no receipt\n")
+    assert [file.stem for file in (tmp_path / "receipts").iterdir()] == [taken]
     proven = verify_receipt((tmp_path / "receipts" / f"{taken}.json").read_bytes(), node.genesis())
     shown = {field.name: field.value.decode() for field in proven.revealed}
     assert shown == {"caller": FRIEND, "callee": NUMBER, "call_id": taken}
@@ -193,6 +198,27 @@ def test_one_link_is_revoked_while_the_node_runs(node: DevNode, tmp_path: Path, 
     for wrong, reason in ((link[:-9], "incomplete"), (number, "expected a link")):
         with pytest.raises(AssertionError, match=reason):
             node.ctl("numbers", "revoke-certificate", wrong, "--file", file)
+
+
+def test_address_that_proxies_ignore_is_refused_with_the_cause(node: DevNode, tmp_path: Path) -> None:
+    """The earlier registration stays. tests/browser/phone compares the rule with a real proxy's."""
+    anna = user(node, tmp_path, "+442071838761")
+    anna.register()
+    for anna.address, cause in (
+        ("sip:1001@192.0.2.7", "could be another customer's number"),
+        ("anna@192.0.2.7", "as sip:name@host"),
+        ("sip:anna@192.0.2.7:65536", "as sip:name@host"),
+        ("sip:anna@127.0.0.1:5070", "is your carrier's proxy"),
+        ("sips:anna@192.0.2.7", "not TLS"),
+        ("sip:anna@192.0.2.7;user=phone", "Remove ;user=phone"),
+        ("sip:_anna@192.0.2.7", "must start with a letter"),
+        ("sip:+442071838761@192.0.2.7", "Add ;transport=udp"),
+    ):
+        with pytest.raises(NodeError, match=cause):
+            anna.register()
+    assert node.client.get("/v1/route?callee=%2B442071838761")["user"]["address"] == ADDRESS
+    for anna.address in ("sip:+442071838761@[2001:db8::7]:5070;transport=udp", "sip:+442071838761@127.0.0.1:9"):
+        anna.register()
 
 
 def told(one: OwnNumber, path: str, document: dict[str, object]) -> str:

@@ -131,7 +131,11 @@ async def test_own_calls_are_announced_before_they_leave(tmp_path: Path) -> None
         # The header is for the node to judge: an exchange may send on what came from another carrier.
         called = {"callee": f"sip:{ANSWERS}@lab.test", "route": f"sip:127.0.0.1:{calls.proxy.far.port}", "id": "f" * 32}
         assert asked == {"caller": asserted, "call_id": cdr["call_id"], **called}
-        assert await calls.told() == [{"event": "answered"}, {"event": "ended", "sip_code": "200"}]
+        answered, ended = await calls.told()
+        # A call that ends within a millisecond has none.
+        duration_ms = int(ended.pop("duration_ms", 0))
+        assert duration_ms == pytest.approx(1000 * float(cdr["duration"]), abs=1000)
+        assert (answered, ended) == ({"event": "answered"}, {"event": "ended", "sip_code": "200"})
         # What is in an address is in somebody's log.
         addresses = {one for one in calls.node.addresses if "proxies" not in one}
         assert addresses == {"/v1/calls/announce", f"/v1/calls/{ID}"}
@@ -312,6 +316,16 @@ async def test_a_call_that_turns_out_to_be_forged_stops_ringing(tmp_path: Path) 
         status, invite, cdr = await calling
         assert (status, invite is not None, cdr["sip_code"]) == (487, True, "487")
         assert len({str(parameters) for _, parameters in calls.node.asked}) == 1
+
+
+async def test_caller_gets_the_same_response_whether_the_user_rejects_early_or_late(tmp_path: Path) -> None:
+    async with arranged(tmp_path) as calls:
+        calls.node.answer = {"verdict": "announced", "id": ID, "again_ms": 80}
+        calling = asyncio.create_task(calls.call(calls.other, RINGS))
+        await until(lambda: calls.proxy.far.invites)
+        calls.node.answer = {"verdict": "announced", "id": ID, "refused": True, "again_ms": 0}
+        for status, _, cdr in (await calling, await calls.call(calls.other, RINGS)):
+            assert (status, cdr["sip_code"], cdr["sip_reason"]) == (403, "403", "Call refused")
 
 
 async def test_refusal_that_arrives_before_the_call_is_relayed_still_stops_it(tmp_path: Path) -> None:

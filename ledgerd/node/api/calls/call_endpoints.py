@@ -72,7 +72,7 @@ QUERY_FIELDS: Final = {
     "announce": _FIELDS[AnnounceRequest] - {"locate", "late"},
     "verdict": _FIELDS[VerdictRequest],
     "answered": frozenset[str](),
-    "ended": _FIELDS[EventRequest] - {"event"},
+    "ended": _FIELDS[EventRequest] - {"event", "duration_ms"},
 }
 """The query parameters of GET requests, by the last part of the path."""
 
@@ -225,12 +225,16 @@ class CallEndpoints:
         user = await self._find_user(digits, LOCATE_S) if digits and self._find_user else None
         routed = call if user is None else msgspec.structs.replace(call, route=user.address)
         # No verdict will match a late call, so it is followed like one that goes straight to its user.
-        response = self._announce_now(routed, is_located=user is not None or call.late)
+        response = self._announce_now(
+            routed, is_located=user is not None or call.late, is_rerouted=user is None or call.late
+        )
         response.user = None if user is None else numbers.UserLocation(*user)
         response.own = bool(digits) and self._verification.serves(digits or "")
         return response
 
-    def _announce_now(self, call: AnnounceRequest, *, is_located: bool = False) -> AnnounceResponse:
+    def _announce_now(
+        self, call: AnnounceRequest, *, is_located: bool = False, is_rerouted: bool = False
+    ) -> AnnounceResponse:
         result = self._verification.announce(
             call.caller,
             call.callee,
@@ -242,6 +246,7 @@ class CallEndpoints:
             to_header=restore_plus(call.to),
             is_located=is_located,
             is_late=call.late,
+            is_rerouted=is_rerouted,
         )
         return AnnounceResponse(
             id=result.announcement_id.hex() if result.announcement_id else None,
@@ -287,7 +292,7 @@ class CallEndpoints:
         if request.event == "answered":
             is_known = self._verification.on_call_answered(announcement_id)
         else:
-            is_known = self._verification.on_call_ended(announcement_id, request.sip_code)
+            is_known = self._verification.on_call_ended(announcement_id, request.sip_code, request.duration_ms)
         if not is_known:
             hint = "Send the report to the node that announced or verified the call"
             raise NotFound("no such call is in progress on this node", where="id", hint=hint)

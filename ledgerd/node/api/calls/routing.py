@@ -17,9 +17,10 @@ from ledgerd.base.runtime.logs import get_log
 from ledgerd.base.schemas import numbers as schemas
 from ledgerd.call_verification.interconnection_ranking import HALF, GridZoneQuality, RankedPoint, rank_points
 from ledgerd.call_verification.numbers import restore_plus
-from ledgerd.call_verification.registrations import Registration
+from ledgerd.call_verification.registrations import Registration, read_address
 from ledgerd.call_verification.revoked_certificates import link_id
 from ledgerd.call_verification.service.user_registrations import UserRegistrations
+from ledgerd.call_verification.user_addresses import check_user_address
 from ledgerd.node.api.calls.call_endpoints import read_json_body
 from ledgerd.node.api.context import CONTEXT, Context
 from ledgerd.node.api.query_parameters import number_in
@@ -182,20 +183,22 @@ async def post_own_registration(request: web.Request) -> schemas.OwnRegistration
     message = await read_json_body(request, schemas.SignedRegistrationRequest)
     registration = from_readable(message.registration, Registration)
     context = request.app[CONTEXT]
+    digits = context.node.calls.numbers.digits(message.number) if message.number else None
+    if digits and (address := read_address(context.node.chain_id, digits, registration)):
+        check_user_address(address, digits, context.parts.phone.address if context.parts.phone else "")
     until_ms = await context.node.calls.request(UserRegistrations.register_signed, registration)
-    credentials = await _phone_credentials(context, message.number, registration) if message.number else None
+    credentials = await _phone_credentials(context, digits, registration) if digits else None
     return schemas.OwnRegistration(_require_registered(until_ms), credentials or msgspec.UNSET)
 
 
 async def _phone_credentials(
-    context: Context, number: str, registration: Registration
+    context: Context, digits: str, registration: Registration
 ) -> schemas.PhoneCredentials | None:
     """Return a user name and password for this carrier's SIP proxy, None for customers of other carriers."""
     phone = context.parts.phone
     calls = context.node.calls
-    digits = calls.numbers.digits(number)
-    holder = calls.numbering().holder_of(digits) if digits else None
-    if phone is None or not digits or holder is None or holder.member_id != context.node.member_id:
+    holder = calls.numbering().holder_of(digits)
+    if phone is None or holder is None or holder.member_id != context.node.member_id:
         return None
     # Another member may have signed a certificate for this number: it does not count here.
     key = await calls.request(UserRegistrations.user_key, digits)
