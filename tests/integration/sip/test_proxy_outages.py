@@ -251,8 +251,9 @@ async def restart_just_after_a_call(site: Site) -> None:
     await site.proxy.start()
     await site.hang_up(live)
     await until(lambda: not site.query(traces), site.program.output)
-    await site.assert_billed([live])
-    # A dialog that reaches its timeout gets a CDR.
+    # A dialog that reaches its timeout gets a CDR, which would be delivered before that of a later call.
+    await site.hang_up(later := await site.call())
+    await site.assert_billed([live, later])
     assert {call.question for call in site.calls()[ended.call_id]} == {""}
     assert len({call.end_ms for call in site.calls()[ended.call_id]}) == 1
 
