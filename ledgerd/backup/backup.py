@@ -124,7 +124,7 @@ def _prepare_directory(directory: Path) -> None:
     names = {entry.name for entry in directory.iterdir()} - VOLUME_NAMES
     if names and (RESTORING not in names or names & _START_FILES):
         raise ConfigError(
-            "is not empty",
+            "the directory is not empty",
             where=str(directory),
             actual=", ".join(sorted(names)[:5]),
             hint="Move its files aside, or restore into another directory",

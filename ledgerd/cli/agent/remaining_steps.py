@@ -18,6 +18,7 @@ from ledgerd.agent.discovery.include_checks import INCLUDE_NAME
 from ledgerd.agent.discovery.source import CallSource, Posting
 from ledgerd.cli.agent.destination import Destination
 from ledgerd.cli.common.output import print_line
+from ledgerd.cli.common.plain_node import home_option
 from ledgerd.setup.carrier_location import DEFAULT_NODE_HOME, PACKAGED_HOME
 
 KAMAILIO_PACKAGES: Final = (
@@ -45,7 +46,8 @@ def print_steps(source: CallSource, destination: Destination, *, is_changed: boo
     if source.posting is not None:
         steps += _proxy_steps(source.posting, destination)
     if steps and destination.node is not None:
-        steps.append(Step("After the next call, look at its record:", ["ledgerctl records"]))
+        command = f"ledgerctl records{home_option(destination.node.home)}"
+        steps.append(Step("After the next call, look at its record:", [command]))
     for number, step in enumerate(steps, 1):
         print_line(f"\n{number}. {step.text}")
         for line in step.lines:
@@ -62,7 +64,14 @@ def _ledger_steps(source: CallSource, destination: Destination, *, is_changed: b
         yield Step(f"Let ledgerd use these files. Run systemctl edit {unit}, and add:", ["[Service]", *drop_in])
     # A service applies its sources by itself.
     if drop_in or (is_changed and destination.node is not None):
-        yield Step("Restart ledgerd:", [f"systemctl restart {unit}"])
+        yield _restart_step(destination)
+
+
+def _restart_step(destination: Destination) -> Step:
+    # The supplied unit runs only the node in the default directory, which may be another producer.
+    if destination.node is not None and destination.node.home != DEFAULT_NODE_HOME:
+        return Step("Restart the node that runs as:", [f"ledgerd --config {shlex.quote(str(destination.config))}"])
+    return Step("Restart ledgerd:", [f"systemctl restart {destination.unit}"])
 
 
 def _read_drop_ins(unit: str) -> list[str]:

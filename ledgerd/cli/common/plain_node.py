@@ -3,10 +3,11 @@
 Source: docs/operate/node.md.
 """
 
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ledgerd.setup.carrier_location import find_plain_node_home
+from ledgerd.setup.carrier_location import find_plain_node_home, node_home_path
 
 if TYPE_CHECKING:
     from ledgerd.setup.node_directory import NodeDirectory
@@ -20,3 +21,8 @@ def open_plain_node(home: Path | None) -> NodeDirectory | None:
     from ledgerd.setup.node_directory import NodeDirectory
 
     return NodeDirectory(path)
+
+
+def home_option(home: Path) -> str:
+    """Return what a printed command needs at its end to find the node in this directory."""
+    return "" if home == node_home_path() else f" --home {shlex.quote(str(home))}"

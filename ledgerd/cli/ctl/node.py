@@ -29,6 +29,7 @@ from ledgerd.cli.common.passphrase_options import (
     check_locks,
     choose_directory_lock,
 )
+from ledgerd.cli.common.plain_node import home_option
 from ledgerd.cli.common.site_questions import Country, Region, choose_site
 from ledgerd.cli.ctl.genesis import print_genesis
 from ledgerd.setup.api_certificate import KEY_FILE, TLS_HOST_HELP, choose_hosts, describe_certificate
@@ -157,7 +158,7 @@ def init(
     if member is None:
         genesis = shlex.quote(str(directory / "genesis.json"))
         print_line("\nThis node has joined a chain before. Your member keeps its governance key, so none was created.")
-        print_line(f"To connect the node again, run:\n  ledgerctl node join {genesis}{_home_option(directory)}")
+        print_line(f"To connect the node again, run:\n  ledgerctl node join {genesis}{home_option(directory)}")
     else:
         _print_what_to_share(settings, member, governance_place, is_second=creates_key and node_key_place in kept)
 
@@ -209,11 +210,7 @@ def _print_what_to_share(settings: NodeSettings, member: MemberFile, governance_
     print_line(f"\nSend this public file to the founder, or to a member of the chain: {settings.public_file}")
     print_line(f"They will ask you by phone for its fingerprint: {member.fingerprint}")
     print_line("\nWhen you have the chain's genesis file, run:")
-    print_line(f"  ledgerctl node join genesis.json{_home_option(settings.home)}")
-
-
-def _home_option(home: Path) -> str:
-    return "" if home == node_home_path() else f" --home {shlex.quote(str(home))}"
+    print_line(f"  ledgerctl node join genesis.json{home_option(settings.home)}")
 
 
 @node_app.command()
@@ -288,7 +285,7 @@ def _print_joined(node: NodeDirectory, plan: JoinPlan) -> None:
         "systemctl enable --now ledgerd" if is_packaged else f"ledgerd --config {shlex.quote(str(node.config_file))}"
     )
     print_line(f"\nNext, start the node, or restart it if it is running, and check it:\n  {start}")
-    print_line(f"  ledgerctl doctor{_home_option(node.home)}")
+    print_line(f"  ledgerctl doctor{home_option(node.home)}")
 
 
 @node_app.command()

@@ -67,7 +67,7 @@ def _summary(facts: dict[str, Any]) -> dict[str, str]:
         "not final yet": format_count(facts["pool_records"], "record"),
     }
     if not is_sealing:
-        until = f" (until {format_time(signing['until_ms'])})" if signing["until_ms"] else ""
+        until = f" (until {format_time(signing['until_ms'])} at the latest)" if signing["until_ms"] else ""
         lines["not signing"] = signing["reason"] + until
     if slow := facts.get("slow_votes"):
         lines["slow votes"] = f"{slow['round_ms']:,} ms, caused by the {slow['cause']}"

@@ -66,7 +66,7 @@ export async function mountCompanyDetails(page, choice, message = "", warnings =
       ? form("The partner", partner, contacts.partners[partner], {
           addressLabel: "Partner's name and address",
           emailLabel: "E-mail addresses for statements",
-          hint: "Statements are sent only when you select Send on the page Close the period.",
+          hint: "Statements are sent only when you send them from the Closing page.",
         })
       : null,
     form("Your company", own, contacts.own, {

@@ -37,7 +37,9 @@ def test_connect_adds_a_source_that_the_node_reads_and_lists(node, option):
     place = node.home if option == "--home" else config
     done = run_program("ledgerd.cli.ledgerctl", "connect", file, "--region", "GB", option, place, folder=node.desk)
     assert done.returncode == 0, done.stderr
-    assert ("systemctl restart ledgerd" in done.stdout, "no energy" in done.stdout) == (True, False)
+    assert f"ledgerd --config {config}\n" in done.stdout
+    assert f"ledgerctl records --home {node.home}\n" in done.stdout
+    assert ("systemctl restart" in done.stdout, "no energy" in done.stdout) == (False, False)
     assert set(before.splitlines()) - {'region = ""'} <= set(config.read_text().splitlines())
     assert tomllib.loads(config.read_text()).keys() - tomllib.loads(before).keys() == {"watch"}
     assert load_config({}, {}, config).region == "GB"

@@ -64,7 +64,7 @@ async def test_calls_are_recorded_also_while_the_node_is_down(tmp_path, tmp_path
     with await asyncio.to_thread(JoinedNode, tmp_path) as node:
         first = ctl("connect", config, "--region", "GB", "--home", node.home)
         assert "does not record calls yet" in str(first.exception)
-        assert "systemctl restart ledgerd" in first.stdout
+        assert f"ledgerd --config {node.home}/node.toml" in first.stdout
         follow_steps(first.stdout)
         second = ctl("connect", config, "--home", node.home)
         assert (second.exit_code, "1. " in second.stdout) == (0, False), (second.output, second.exception)
