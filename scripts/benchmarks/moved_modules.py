@@ -108,6 +108,7 @@ REGROUPED: Final = {
 """Current name of a package or module in ``ledgerd`` -> its name before its last move. The longest name applies."""
 MOVED: Final = {
     "consensus.pending_transactions": "consensus.transaction_pool",
+    "ledger.record_summary": "ledger.state.validation",
     "ledgerd.account_pages.database_socket": "ledgerd.settlement.service.database_socket",
     "ledgerd.billing.accounts.books": "ledgerd.settlement.accounts.books",
     "ledgerd.billing.accounts.posting": "ledgerd.settlement.accounts.posting",
@@ -124,7 +125,7 @@ MOVED: Final = {
     "ledgerd.settlement.messages.agreement_terms": "ledgerd.settlement.messages.terms",
     "ledgerd.setup.free_ports": "ledgerd.setup.cluster",
 }
-"""Name of a module in 1.4 -> the module of an earlier release that has what the benchmarks import from it."""
+"""Name of a module -> the module of an earlier release that has what the benchmarks import from it."""
 BORROWED: Final = {"ledger.util.time_units": Path(__file__).parents[2] / "ledger" / "util" / "time_units.py"}
 """Modules with constants only, which are taken from the current checkout."""
 
@@ -175,3 +176,7 @@ class MovedModules(Loader):
 def install() -> None:
     """Add the hook behind the usual ones, so that it never replaces a module that exists."""
     sys.meta_path.append(MovedModules())
+    # In the first releases, a module had this package's name. Without a path, Python asks no hook for names below it.
+    config = import_module("ledgerd.setup.config")
+    if not hasattr(config, "__path__"):
+        config.__path__ = []

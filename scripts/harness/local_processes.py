@@ -17,7 +17,6 @@ from harness.cluster_agents import ClusterAgent
 from ledger.errors import LedgerError
 from ledgerd.remote import Client
 from ledgerd.setup.cluster import ClusterNode
-from ledgerd.setup.data_directory import STORE, VAULT, permit_creation
 
 START_SECONDS: Final = 30.0
 STOP_SECONDS: Final = 20.0
@@ -135,6 +134,9 @@ class LocalNode(LocalProcess):
 
     def replace_disk(self) -> None:
         """Delete the stopped node's data, and let it start without, as ``ledgerctl node repair --new-vault`` does."""
+        # Imported late, because the benchmarks also use this module on releases that lack it.
+        from ledgerd.setup.data_directory import STORE, VAULT, permit_creation
+
         shutil.rmtree(self.place.data)
         permit_creation(self.place.data, [STORE, VAULT], owner_from=self.place.home)
 

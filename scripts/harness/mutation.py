@@ -48,7 +48,7 @@ GROUPS: Final = {
         "positions",
         ".",
     ),
-    "first_books": Group("ledgerd/carrier/upgrades/from_1_2", "books", "../../carrier/books"),
+    "first_books": Group("ledgerd/carrier/upgrades/from_1_2", "books", "../../billing/books"),
     "signing": Group(
         "consensus",
         "signing_permissions restart_guard",

@@ -18,7 +18,7 @@ from benchmarks.report import Figure
 from benchmarks.rigs.processes import cpu_s, own_bytes
 from benchmarks.scale import sized
 from ledger.util.time_units import DAY_MS
-from ledgerd.governance.levels.tally import date_of
+from ledgerd.rating.periods import format_day
 from ledgerd.remote import Client
 from ledgerd.setup.cluster import make_cluster
 
@@ -96,7 +96,7 @@ def _measure(node: LocalNode, day: int, pairs: int, *, name: str, records: int, 
     before_cpu_s = cpu_s(pid)
     begun_s = time.perf_counter()
     with ThreadPoolExecutor(1) as pool:
-        pairing = pool.submit(node.client.pairs, "beta", from_=date_of(day), to=date_of(day))
+        pairing = pool.submit(node.client.pairs, "beta", from_=format_day(day), to=format_day(day))
         while not pairing.done():
             # Only a chain with traffic can miss a slot.
             cdr = {
