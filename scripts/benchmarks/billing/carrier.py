@@ -4,6 +4,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
+from itertools import batched
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -69,7 +70,7 @@ def _standalone_us() -> float:
     """Return the CPU time that a standalone agent and its node take for a call of the same kind."""
     count = way.WARM_RECORDS + ALONE_CALLS // way.PER_POST * way.PER_POST
     calls = Calls().make(count, ended_ms=now_ms() - HOUR_MS, spread_ms=HOUR_MS)
-    bodies = [body_of(calls[first : first + way.PER_POST]) for first in range(0, count, way.PER_POST)]
+    bodies = [body_of(some) for some in batched(calls, way.PER_POST, strict=False)]
     with way.beside_a_node() as served:
         measured = way.measure(served, way.PLATFORMS[0], bodies)
     return max(measured.agent_us + measured.node_us, 1.0)
@@ -79,8 +80,8 @@ def _burst(pair: Pair, calls: Calls, count: int, *, hours_ago: int) -> Cost:
     """Post the calls of an hour as fast as they are accepted, and wait until both accounts have them."""
     made = calls.make(count, ended_ms=now_ms() - hours_ago * HOUR_MS, spread_ms=HOUR_MS)
     before = _read_meters(pair)
-    for first in range(0, count, way.PER_POST):
-        pair.post(made[first : first + way.PER_POST])
+    for some in batched(made, way.PER_POST, strict=False):
+        pair.post(some)
     pair.wait_until_settled()
     return _cost_since(before, pair, count)
 

@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
 from hashlib import sha256
+from itertools import batched
 from multiprocessing import get_context
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -132,9 +133,9 @@ class Traffic:
         return make_block(
             self._height,
             [
-                make_linked_transaction(self._chain_id, sender, sent[at : at + 1_000])
+                make_linked_transaction(self._chain_id, sender, list(some))
                 for sender, sent in by_sender.items()
-                for at in range(0, len(sent), 1_000)
+                for some in batched(sent, 1_000, strict=False)
             ],
         )
 

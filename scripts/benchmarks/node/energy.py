@@ -5,7 +5,7 @@ import contextlib
 import os
 import tempfile
 import time
-from itertools import chain
+from itertools import batched, chain
 from pathlib import Path
 from typing import Final
 
@@ -37,7 +37,7 @@ def run() -> list[Figure]:
         running_cluster(Path(directory), NODES) as (cluster, nodes),
     ):
         records = list(chain.from_iterable(read_batches(paths, count)))
-        raws = sign(cluster, (records[start : start + TOGETHER] for start in range(0, count, TOGETHER)))
+        raws = sign(cluster, map(list, batched(records, TOGETHER, strict=False)))
         transactions = [raw for raw, _ in raws]
         load = Load(cluster, unfinal_records_max=count, records_per_s=RECORDS_PER_S, group_max=1)
         pids = [pid_of(node) for node in nodes]

@@ -6,6 +6,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
+from itertools import batched
 from pathlib import Path
 
 import msgspec
@@ -159,9 +160,9 @@ class Chain:
         self._slot = 0
         self._random = random.Random(members)  # noqa: S311 - repeatable is the point
         self._parts: Iterator[list[bytes]] = (
-            batch[start : start + PART_RECORDS]
+            list(part)
             for batch in read_batches(paths, CHUNK_RECORDS)
-            for start in range(0, len(batch), PART_RECORDS)
+            for part in batched(batch, PART_RECORDS, strict=False)
         )
 
     def _make_genesis(self, seats: int, epoch_slots: int) -> Genesis:

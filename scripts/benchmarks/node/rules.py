@@ -7,7 +7,7 @@ half of the rest rated by the E-model and half by rtpengine's formula.
 import gc
 import time
 from collections.abc import Callable
-from itertools import islice
+from itertools import batched, islice
 from random import Random
 
 from harness.synthetic_records import Traffic, generate_records
@@ -52,7 +52,7 @@ def measure_rules(records: int = RECORDS, rounds: int = ROUNDS) -> float:
     """
     made = list(islice(generate_records(Traffic(seed=4, start_ms=START_MS)), records))
     check = RuleSet(default_rule_set_pin("lifecycle"), carbon_basis="lifecycle").check_record
-    chunks = [made[first : first + CHUNK] for first in range(0, records, CHUNK)]
+    chunks = [list(chunk) for chunk in batched(made, CHUNK, strict=False)]
     best_ns = [
         min(times)
         for times in zip(*[[_round_ns(chunk, check) for chunk in chunks] for _ in range(rounds)], strict=True)
