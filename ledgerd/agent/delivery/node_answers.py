@@ -159,7 +159,7 @@ def parse_conflicts(answer: NodeAnswer) -> list[int] | None:
     if answer.status == 200:
         with suppress(msgspec.MsgspecError, UnicodeDecodeError):
             return msgspec.json.decode(answer.body, type=_Conflicts).indexes
-    # A node cannot compare records if it lacks the route or its table of records.
+    # A node cannot compare records if it lacks the transaction or its table of records.
     is_unable = answer.status == 404 or f"{_URN}not-configured".encode() in answer.body
     return [] if is_unable else None
 

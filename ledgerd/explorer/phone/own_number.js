@@ -80,9 +80,8 @@ export class OwnNumber {
     const untilMs = Math.min(fromMs + REGISTRATION_LIFETIME_MS, certificate.until_ms);
     const place = await this.sealAddress();
     const wire = [number, fromHex(certificate.public_key), certificate.until_ms, fromHex(certificate.key_id), fromHex(certificate.signature)];
-    // The signature names the carrier, so that no other one can use it. Old nodes, which do not state their member id,
-    // expect a signature without it.
-    const signed = [chainId, number, place, fromMs, untilMs, wire, ...(memberId ? [memberId] : [])];
+    // The signature names the carrier, so that no other one can use it.
+    const signed = [chainId, number, place, fromMs, untilMs, wire, memberId];
     const signature = await this.sign("registration", signed);
     const registration = {
       number: certificate.number, place: toHex(place), from_ms: fromMs, until_ms: untilMs, card: certificate, signature,

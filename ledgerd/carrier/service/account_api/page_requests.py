@@ -179,7 +179,7 @@ class OfferRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     is_preview: bool = False
     browser_key: BrowserKey | None = None
     product_prices: Annotated[dict[str, Upload], msgspec.Meta(max_length=PRODUCT_DECKS_MAX)] = {}
-    """With ``their_product_prices``, the decks of further products. The partner needs a release after 1.2.0."""
+    """With ``their_product_prices``, the decks of further products."""
     their_product_prices: Annotated[dict[str, Upload], msgspec.Meta(max_length=PRODUCT_DECKS_MAX)] = {}
 
 

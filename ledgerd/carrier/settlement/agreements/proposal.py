@@ -185,8 +185,7 @@ def _with_products(draft: DraftOffer, decks: Mapping[tuple[str, int], Deck]) -> 
     products = ProductDecks(secrets.token_bytes(32), pins)
     billing = msgspec.structs.replace(draft.billing, salt=products_salt(products))
     terms = msgspec.structs.replace(draft.terms, version=3, salt=billing_digest(billing))
-    notes = [*draft.rounding_notes, Text(f"{draft.partner} needs a release after 1.2.0 to see an offer with products")]
-    return replace(draft, terms=terms, billing=billing, product_decks=decks, products=products, rounding_notes=notes)
+    return replace(draft, terms=terms, billing=billing, product_decks=decks, products=products)
 
 
 def send_offer(settlement: SettlementClient, draft: DraftOffer) -> Offer:

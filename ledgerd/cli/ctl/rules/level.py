@@ -121,7 +121,7 @@ def list_levels(
     """Show the service levels, and how each member has done on them in a month."""
     client = at.client()
     # Without levels, the node need not count anything.
-    if not (month or at.as_json or client.get("/v1/governance").get("levels", True)):
+    if not (month or at.as_json or client.get("/v1/governance")["levels"]):
         print_line("no service levels")
         return
     results = fetch_month(client, month, where="--month")
