@@ -1,1 +1,1 @@
-"""Code that all programs share: logs, clocks, key files, threads and child processes."""
+"""A program's surroundings: logs, clocks, key files, threads and child processes."""

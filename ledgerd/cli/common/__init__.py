@@ -1,1 +1,1 @@
-"""What several commands share: options, output, and how a program is built from its commands."""
+"""Options, output, and how a program is built from its commands."""

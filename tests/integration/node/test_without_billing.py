@@ -11,7 +11,7 @@ import pytest
 
 from tests.kits.waiting import WAIT_S, wait_until
 
-ABOVE_THE_NODE = ("ledgerd.carrier", "ledgerd.rating", "ledgerd.file_checks", "ledgerd.carrier.upgrades")
+ABOVE_THE_NODE = ("ledgerd.carrier", "ledgerd.rating", "ledgerd.file_checks")
 PROGRAM = """
 import os, sys, threading
 def list_modules():
