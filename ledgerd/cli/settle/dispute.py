@@ -3,7 +3,6 @@
 Source: docs/settle/disputes.md, "Open a dispute".
 """
 
-from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
@@ -269,9 +268,14 @@ def _read_never_billed(dispute: Dispute, at: SettlementOptionsWithJson) -> str |
     from ledgerd.carrier.settlement.disputes.claim_check import read_never_billed
 
     # A dispute can be answered without the calls, and a step that was taken must not be reported as failed.
-    with suppress(LedgerError), open_tables(at.folder) as tables:
-        return read_never_billed(at.open_shared(), tables, dispute.id)
-    return None
+    try:
+        with open_tables(at.folder) as tables:
+            return read_never_billed(at.open_shared(), tables, dispute.id)
+    except LedgerError as error:
+        if dispute.calls:
+            note = f"Cannot check whether a statement will credit less than this amount: {error.what}"
+            typer.echo(note, err=True)
+        return None
 
 
 def describe_billing(dispute: Dispute, never_billed: str | None) -> Sequence[str]:

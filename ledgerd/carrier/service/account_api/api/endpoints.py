@@ -612,7 +612,7 @@ def _to_api_error(fault: RequestErrorDetails) -> NotFound | ChangeNotAllowed:
         where=fault.where if fault.reason is None else Setting(fault.where),
         expected=fault.expected,
         actual=fault.actual,
-        hint=Text(*parts) if parts else fault.hint,
+        hint=Text(*parts),
         reason=fault.reason or "invalid",
     )
 

@@ -74,9 +74,3 @@ def test_command_is_replaced_and_users_text_is_unchanged():
     hint = Text("Run ", Command("ledgerctl dispute list"), otherwise="See the Disputes page")
     problem = problem_for(ConfigError("too long", where=Setting("words"), actual="ledgerctl init --dev", hint=hint))
     assert problem["detail"] == "words: too long (found ledgerctl init --dev). See the Disputes page"
-
-
-def test_error_of_an_earlier_service_keeps_its_hint():
-    sent = b'{"what": "too long", "where": "comment", "hint": "Shorten it"}'
-    problem = problem_of(_to_api_error(msgspec.json.decode(sent, type=RequestErrorDetails)))
-    assert (problem.detail, problem.reason) == ("comment: too long. Shorten it", "")
