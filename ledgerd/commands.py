@@ -50,6 +50,13 @@ def is_interrupted_query(error: Exception) -> bool:
     return isinstance(error, RuntimeError) and str(error) == "Query interrupted"
 
 
+def missing_standard_module(error: Exception) -> str | None:
+    """Return the name of the module, if this error comes from a Python that was built or installed without it."""
+    if not isinstance(error, ModuleNotFoundError):
+        return None
+    return error.name if error.name in sys.stdlib_module_names else None
+
+
 def _run(module: str) -> None:
     reorder(sys.path)
     # What modules are made of stays: by default a tenth of a start goes into looking for cycles in it.
@@ -58,6 +65,13 @@ def _run(module: str) -> None:
         import_module(f"ledgerd.cli.{module}").main()
     except KeyboardInterrupt:
         sys.exit(INTERRUPTED)
+    except ModuleNotFoundError as error:
+        if not (name := missing_standard_module(error)):
+            raise
+        sys.exit(
+            f"The Python at {sys.executable} lacks the standard module {name}: install a complete Python, "
+            "or rebuild this one with the development package of that module's library."
+        )
     except RuntimeError as error:
         if not is_interrupted_query(error):
             raise

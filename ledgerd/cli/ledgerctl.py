@@ -9,7 +9,7 @@ import sys
 from ledger.errors import LedgerError
 from ledgerd.cli.common.command_groups import Program, make_program, run_program
 from ledgerd.cli.common.output import print_error
-from ledgerd.commands import is_interrupted_query
+from ledgerd.commands import is_interrupted_query, missing_standard_module
 
 
 class LedgerctlCommands(Program):
@@ -138,7 +138,7 @@ def main() -> None:
     try:
         run_program(app)
     except Exception as error:
-        if os.environ.get("LEDGERCTL_DEBUG") or is_interrupted_query(error):
+        if os.environ.get("LEDGERCTL_DEBUG") or is_interrupted_query(error) or missing_standard_module(error):
             raise
         what = f"internal error: {type(error).__name__}: {error}"
         print_error(

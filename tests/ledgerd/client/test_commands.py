@@ -1,5 +1,6 @@
 """Commands import the project's modules, even if others on Python's path have the same names."""
 
+import subprocess
 import sys
 import tomllib
 from importlib.util import find_spec
@@ -80,3 +81,28 @@ def test_ledgerctl_does_not_report_an_interrupted_query_as_a_bug(monkeypatch: py
     with pytest.raises(SystemExit) as ended:
         commands.ledgerctl()
     assert ended.value.code == 130
+
+
+@pytest.mark.parametrize("module", ["_zstd", "_sqlite3", "_ssl"])
+def test_a_python_without_a_module_gets_one_sentence(module: str, tmp_path: Path) -> None:
+    program = f"import sys; sys.modules[{module!r}] = None; from ledgerd.commands import ledgerd; ledgerd()"
+    command = [sys.executable, "-c", program, "--dev", "--listen", "127.0.0.1:0", "--api", "127.0.0.1:0"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=60)
+    (sentence,) = done.stderr.splitlines()
+    assert done.returncode == 1
+    assert f"lacks the standard module {module}:" in sentence
+
+
+@pytest.mark.parametrize(("module", "is_bug"), [("_lzma", False), ("ledgerd.misspelt", True)])
+def test_ledgerctl_tells_a_missing_standard_module_from_a_bug(
+    module: str, is_bug: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def fail(_app: object) -> None:
+        raise ModuleNotFoundError(f"No module named {module!r}", name=module)
+
+    monkeypatch.setattr("ledgerd.cli.ledgerctl.run_program", fail)
+    monkeypatch.setattr(commands.gc, "set_threshold", lambda _count: None)
+    with pytest.raises(SystemExit) as ended:
+        commands.ledgerctl()
+    assert ("internal error" in capsys.readouterr().err) == is_bug
+    assert (f"lacks the standard module {module}:" in str(ended.value.code)) != is_bug
