@@ -61,6 +61,42 @@ def test_an_upgrade_converts_the_configuration_with_the_python_of_the_package():
     assert set(re.findall(r"(\S+)/bin/python", (PACKAGING / "postinst").read_text())) == {home}
 
 
+@pytest.mark.parametrize(
+    ("failing", "message"),
+    [
+        ("nothing", None),
+        ("adduser", "create the user ledgerd"),
+        ("config_keys node", "convert the node's configuration"),
+        ("data_note", "note that the node has data"),
+        ("config_keys agent", "convert the agent's configuration"),
+        ("plaintext_listeners", "check for listeners without TLS"),
+        ("daemon-reload", "reload the units"),
+        ("start ledgerd", "start ledgerd; see journalctl -u ledgerd"),
+    ],
+)
+def test_a_failed_step_of_an_upgrade_is_reported_and_the_units_start(tmp_path, failing, message):
+    """The script runs on a directory that stands in for the system, whose programs only log their command lines."""
+    programs = tmp_path / "usr/lib/ledgerd/bin"
+    programs.mkdir(parents=True)
+    for name in ("python", "adduser", "install", "runuser", "systemctl"):
+        (programs / name).write_text(
+            f'#!/bin/sh\necho "{name} $*" >>log\ncase "{name} $*" in *"{failing}"*) exit 3; esac\n'
+        )
+        (programs / name).chmod(0o755)
+    (tmp_path / "run/systemd/system").mkdir(parents=True)
+    for unit in ("ledgerd", "ledger-agent"):
+        (tmp_path / f"run/{unit}.upgrade").touch()
+    script = re.sub(r'(?<=[ "])/(?=(etc|run|usr|var)/)', "./", (PACKAGING / "postinst").read_text())
+    command = ["sh", "-c", script, "postinst", "configure", "1.9.0"]
+    environment = {"PATH": f"{programs}:{os.defpath}"}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    log = (tmp_path / "log").read_text().splitlines()
+    assert log[-2:] == ["systemctl start ledgerd", "systemctl start ledger-agent"]
+    assert sum("python -I -m" in line for line in log) == 4
+    assert re.findall("ledgerd: failed to (.*)", done.stderr) == ([message] if message else [])
+    assert done.returncode == (1 if message else 0)
+
+
 def allow_bbr(settings: Path, modprobe: str) -> None:
     """Run the script on a directory that stands in for the kernel's settings, with shell code in place of modprobe."""
     stand_in = settings / "modprobe"
