@@ -26,7 +26,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.runtime.copies.scratch_files import scratch_directory
 from ledgerd.base.runtime.keyfile import read_secret, read_token
 from ledgerd.base.runtime.spool_files import RESTORING
-from ledgerd.base.tables.sql import quote_name
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.legs.call_database import open_read_only
 from ledgerd.carrier.billing.legs.damaged_database import reading_errors
 from ledgerd.carrier.installation.directory import Carrier
@@ -237,7 +237,7 @@ def _check_settlement(path: Path, show: ShowProgress) -> None:
         for done, (name,) in enumerate(names):
             show(f"reading {SETTLEMENT_DATABASE}, tables", done, len(names))
             # A count, a minimum or a maximum could be answered from statistics.
-            tables.db.execute(f"SELECT bit_xor(hash(COLUMNS(*))) FROM book.{quote_name(name)}").fetchall()  # noqa: S608 - quoted
+            tables.db.execute(render_sql(t"SELECT bit_xor(hash(COLUMNS(*))) FROM book.{name:name}")).fetchall()
 
 
 def _raise_first_damage(portions: Iterable[VerifiedPortion], counter: ByteCounter) -> None:

@@ -19,6 +19,7 @@ UPGRADE_IN_TURN = (
     "tests/integration/carrier/test_upgrade_in_turn.py"
     "::test_held_calls_a_dispute_and_balances_survive_upgrades_under_load"
 )
+ODD_TEXT = "tests/integration/carrier/test_odd_text.py::test_odd_text_is_refused_or_finds_as_little_as_any_unknown_text"
 JOURNEYS = (
     # The README's cluster, audited with ledger-verify.
     "tests/integration/cluster/test_development_network.py::test_a_record_is_final_on_each_node_and_another_after_one_has_stopped",
@@ -60,6 +61,8 @@ CI_TESTS = (
     "tests/integration/sip/test_connect_to_node.py",
     "tests/integration/keys/test_route_roles.py",
     "tests/integration/keys/test_plaintext.py",
+    f"{ODD_TEXT}[mixed-service]",
+    f"{ODD_TEXT}[mixed-chain]",
     "tests/integration/carrier/upgrades/from_1_8/test_plaintext_listeners.py",
     "tests/integration/node/api/test_supervision.py",
     "tests/integration/cluster/test_cluster.py::test_finality_stops_without_a_quorum_and_resumes_with_one",

@@ -10,7 +10,7 @@ from ledgerd.base.tables.amount_grammar import (
     amount_pattern,
     number_pattern,
 )
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 
 AMOUNT_TYPE: Final = "DECIMAL(18, 8)"
 
@@ -23,9 +23,9 @@ def amount_sql(cell: str, *, separator: str = "", letters: str = "") -> str:
         separator: the column's decimal separator. If empty, each cell has its own, and ``1,234`` is a fraction.
         letters: see ``find_unit_letters``.
     """
-    parts = f"regexp_extract({cell}, {quote_sql(amount_pattern(letters))}, ['before', 'number', 'after'])"
+    parts = t"regexp_extract({cell:sql}, {amount_pattern(letters)}, ['before', 'number', 'after'])"
     plain = f"[0-9]+([{separator or '.,'}][0-9]+)?"
-    digits = f"regexp_replace(part.number, {quote_sql(GROUP_BLANK)}, '', 'g')"
+    digits = render_sql(t"regexp_replace(part.number, {GROUP_BLANK}, '', 'g')")
     # Each form of the number, with the SQL that writes it with a decimal point and nothing else.
     forms = {plain: "replace(part.number, ',', '.')"}
     if separator != ",":
@@ -33,12 +33,14 @@ def amount_sql(cell: str, *, separator: str = "", letters: str = "") -> str:
     if separator != ".":
         forms[number_pattern(",")] = f"replace(replace({digits}, '.', ''), ',', '.')"
     cases = " ".join(
-        f"WHEN regexp_full_match(part.number, {quote_sql(form)}) THEN {sql}" for form, sql in forms.items()
+        render_sql(t"WHEN regexp_full_match(part.number, {form}) THEN {sql:sql}") for form, sql in forms.items()
     )
-    sign = f"""CASE WHEN contains(part.before || part.after, '%') THEN NULL
-        WHEN regexp_matches(part.before, {quote_sql(NEGATIVE_BEFORE)})
-            OR regexp_matches(part.after, {quote_sql(NEGATIVE_AFTER)}) THEN '-' ELSE '' END"""
+    sign = t"""CASE WHEN contains(part.before || part.after, '%') THEN NULL
+        WHEN regexp_matches(part.before, {NEGATIVE_BEFORE})
+            OR regexp_matches(part.after, {NEGATIVE_AFTER}) THEN '-' ELSE '' END"""
     # Most cells are plain numbers, which are much faster to read.
-    return f"""try_cast(CASE WHEN regexp_full_match({cell}, '-?{plain}') THEN replace({cell}, ',', '.')
-        WHEN NOT regexp_matches({cell}, {quote_sql(ABBREVIATION_POINT)})
-            THEN list_transform([{parts}], lambda part: {sign} || CASE {cases} END)[1] END AS {AMOUNT_TYPE})"""
+    return render_sql(t"""try_cast(CASE
+        WHEN regexp_full_match({cell:sql}, {"-?" + plain}) THEN replace({cell:sql}, ',', '.')
+        WHEN NOT regexp_matches({cell:sql}, {ABBREVIATION_POINT})
+            THEN list_transform([{parts}], lambda part: {sign} || CASE {cases:sql} END)[1]
+        END AS {AMOUNT_TYPE:sql})""")

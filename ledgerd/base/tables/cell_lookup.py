@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 
 DISTINCT_CELLS_MAX: Final = 200_000
 """The most cells of a column that are parsed in Python. Rarer ones count as unreadable."""
@@ -20,5 +20,5 @@ def lookup_sql(key: str, values: Mapping[str, int | None]) -> str:
     if not known:
         return "CAST(NULL AS BIGINT)"
     # The cast to an enumeration is a hash lookup, and unlike a join it keeps the order of the rows.
-    position = f"enum_code(try_cast({key} AS ENUM({', '.join(map(quote_sql, known))})))::BIGINT + 1"
+    position = render_sql(t"enum_code(try_cast({key:sql} AS ENUM({known})))::BIGINT + 1")
     return f"('{list(known.values())}'::BIGINT[])[{position}]"

@@ -6,7 +6,7 @@ Such digits have a meaning only in a column that is known to have one of these, 
 import re
 from typing import Final, NamedTuple
 
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 
 
 class DigitSpelling(NamedTuple):
@@ -30,7 +30,7 @@ class DigitSpelling(NamedTuple):
         text = f"trim({cell})"
         is_short = f"regexp_full_match({text}, '[0-9]{{1,{self.digits}}}')"
         padded = f"CASE WHEN {is_short} THEN lpad({text}, {self.digits}, '0') ELSE {text} END"
-        return f"regexp_replace({padded}, '^{self.pattern}$', {quote_sql(self.usual)})"
+        return render_sql(t"regexp_replace({padded:sql}, {f'^{self.pattern}$'}, {self.usual})")
 
 
 _DAY_OR_MONTH: Final = "(0[1-9]|[12][0-9]|3[01])"

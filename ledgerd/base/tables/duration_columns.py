@@ -13,6 +13,7 @@ from ledgerd.base.tables.cell_lookup import NO_VALUE, lookup_sql
 from ledgerd.base.tables.cell_values import clean_cell, parse_number
 from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.durations import is_day_fraction, parse_duration_ms
+from ledgerd.base.tables.sql import render_sql
 
 UNIT_MS: Final = {
     "seconds": 1e3, "minutes": 6e4, "milliseconds": 1.0, "centiseconds": 10.0, "microseconds": 1e-3,
@@ -79,7 +80,7 @@ class DurationFormat(NamedTuple):
         """Return the SQL of the milliseconds, given the SQL of the trimmed text; null if it is no duration."""
         spelled = lookup_sql(text, {cell: self.read(cell) for cell in self.spelled})
         if self.unit in UNIT_MS:
-            plain = f"replace({text}, '{self.thousands}', '')" if self.thousands else text
+            plain = render_sql(t"replace({text:sql}, {self.thousands}, '')") if self.thousands else text
             step = 1000 if UNIT_MS[self.unit] > UNIT_MS["seconds"] else 1
             # The cast would ignore an underscore between digits.
             value = f"try_cast(replace(replace({plain}, ',', '.'), '_', '?') AS DOUBLE) * {UNIT_MS[self.unit] / step}"

@@ -6,6 +6,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from ledgerd.base.tables.cell_lookup import NO_VALUE
+from ledgerd.base.tables.sql import render_sql
 
 LAST_DIGITS: Final = 10**7
 """Two numbers with the same remainder modulo this have the same last seven digits, which no format changes."""
@@ -57,10 +58,12 @@ class DialPlan(NamedTuple):
     def sql(self, digits: str) -> str:
         """Return the SQL for ``read``. digits: the name of a column."""
         if self.prefixes:
-            digits = f"regexp_replace({digits}, '{self._prefix_pattern()}', '\\1')"
+            digits = render_sql(t"regexp_replace({digits:sql}, {self._prefix_pattern()}, '\\1')")
         rules = " ".join(
-            f"WHEN regexp_full_match({digits}, '{pattern}') "
-            f"THEN try_cast('{lead}' || regexp_extract({digits}, '^{pattern}$', 1) AS BIGINT)"
+            render_sql(
+                t"WHEN regexp_full_match({digits:sql}, {pattern}) "
+                t"THEN try_cast({lead} || regexp_extract({digits:sql}, {f'^{pattern}$'}, 1) AS BIGINT)"
+            )
             for pattern, lead in _rules(self)
         )
         # Most numbers need no rule but the first or the last, and a cast alone is several times faster.

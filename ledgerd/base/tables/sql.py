@@ -1,11 +1,22 @@
-"""Opens DuckDB, and quotes texts and names for it. Only the audit of a carrier has its own code for both.
+"""Opens DuckDB, and makes SQL from t-strings. Only the audit of a carrier has its own code for both.
+
+What a t-string interpolates is a value, unless its format says otherwise:
+
+    {partner}          a value: text, path, whole number, truth value or None
+    {path:literal}     a value that ``bind_sql`` writes as a literal too
+    {column:name}      the name of a table or column
+    {condition:sql}    SQL that the code has made; never text from outside
+
+Another t-string, or the result of ``bind_sql``, nests with its values. The items of a list or any other iterable are
+separated by commas, and the format applies to each.
 
 Tests: tests/ledgerd/base/tables/test_sql.py.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from string.templatelib import Template
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import StoreError
 
@@ -57,6 +68,86 @@ def open_duckdb(
         raise StoreError(f"cannot open the database: {cause}", where=str(file or "")) from None
     # Without GLOBAL, each cursor would use the machine's time zone.
     return db.execute("SET GLOBAL TimeZone = 'UTC'; SET enable_progress_bar = false")
+
+
+class BoundSql(NamedTuple):
+    """A statement or a part of one, with a parameter for each ``?``."""
+
+    sql: str
+    parameters: tuple[Any, ...]
+
+
+def bind_sql(template: Template) -> BoundSql:
+    """Return SQL whose values are parameters, as in ``db.execute(*bind_sql(t"FROM call WHERE id = {call_id}"))``."""
+    parameters: list[object] = []
+    sql = _render(template, parameters)
+    return BoundSql(sql, tuple(parameters))
+
+
+def render_sql(template: Template) -> str:
+    """Return SQL whose values are literals.
+
+    Views, COPY and ATTACH take no parameters. Elsewhere, literals let DuckDB plan a query once and skip row groups,
+    and let a part be used in several statements.
+    """
+    return _render(template, None)
+
+
+def _render(template: Template, parameters: list[object] | None) -> str:
+    """Return the SQL of a template, and append its values to ``parameters``. With None, they become literals."""
+    parts = []
+    is_in_quotes = False
+    for part in template:
+        if isinstance(part, str):
+            is_in_quotes ^= part.count("'") % 2 == 1
+            parts.append(part)
+        elif part.conversion or part.format_spec not in {"", "literal", "name", "sql"}:
+            raise ValueError(f"unknown format of {part.expression} in SQL")
+        elif is_in_quotes and part.format_spec != "sql":
+            # The value's own quotes would end the literal, and its text would be run.
+            raise ValueError(f"{part.expression} is between quotes in SQL")
+        else:
+            parts.append(_render_item(part.value, part.format_spec, parameters))
+    return "".join(parts)
+
+
+def _render_item(item: object, form: str, parameters: list[object] | None) -> str:
+    if form == "literal":
+        parameters = None
+    match item:
+        case Template():
+            return _render(item, parameters)
+        case BoundSql() if parameters is not None:
+            parameters += item.parameters
+            return item.sql
+        case str() if form == "sql":
+            return item
+        case str() if form == "name":
+            return quote_name(item)
+        case Iterable() if not isinstance(item, str | bytes | BoundSql):
+            return ", ".join(_render_item(member, form, parameters) for member in item)
+        case _ if form in {"sql", "name"}:
+            raise TypeError(f"{type(item).__name__} is neither SQL nor a name")
+        case _ if parameters is not None:
+            parameters.append(str(item) if isinstance(item, Path) else item)
+            return "?"
+        case _:
+            return _literal(item)
+
+
+def _literal(value: object) -> str:
+    match value:
+        case None:
+            return "NULL"
+        case bool():
+            return str(value).upper()
+        case int():
+            # After a minus, a bare negative number would begin a comment.
+            return f"{value:d}" if value >= 0 else f"({value:d})"
+        case str() | Path():
+            return quote_sql(value)
+        case _:
+            raise TypeError(f"{type(value).__name__} has no literal in SQL")
 
 
 def quote_sql(text: str | Path) -> str:

@@ -6,7 +6,7 @@
 import csv
 import re
 import tempfile
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import takewhile
@@ -34,7 +34,7 @@ from ledgerd.base.tables.headers import (
     filled_rows,
     find_header,
 )
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -92,20 +92,20 @@ class TableFile:
     def rows_sql(self) -> str:
         """Return the SQL of all rows, with the columns ``c0``, ``c1`` and so on as text."""
         mine = [normalize_column_name(name) for name in self.names]
-        parts = [f"SELECT {', '.join(f'c{place}' for place in range(len(mine)))} FROM {_read_csv_sql(self)}"]
+        parts = [_select_sql(self, range(len(mine)))]
         for other in self.others:
             theirs = [normalize_column_name(name) for name in other.names]
             # Columns without a name are the same if they are at the same position.
             places = [theirs.index(name) if name in theirs else place for place, name in enumerate(mine)]
-            parts.append(f"SELECT {', '.join(f'c{place}' for place in places)} FROM {_read_csv_sql(other)}")
+            parts.append(_select_sql(other, places))
         return f"({' UNION ALL '.join(parts)})"
 
     def spelling_guesses(self, db: DuckDBPyConnection, columns: Sequence[str]) -> Iterator[Guess]:
         """Yield a question if the names in some columns, given as SQL, depend on a code page that is in doubt."""
         pages = next((part.code_pages for part in (self, *self.others) if len(part.code_pages) > 1), ())
         if pages and columns:
-            query = f"""SELECT DISTINCT trim(name) FROM (SELECT unnest([{", ".join(columns)}]) AS name
-                FROM {self.rows_sql()}) WHERE strlen(name) > length(name) ORDER BY 1"""
+            query = render_sql(t"""SELECT DISTINCT trim(name) FROM (SELECT unnest([{columns:sql}]) AS name
+                FROM {self.rows_sql():sql}) WHERE strlen(name) > length(name) ORDER BY 1""")
             names = (name for (name,) in db.execute(query).fetchall())
             yield from spelling_guesses(Path(self.name).name, pages, names)
 
@@ -166,14 +166,15 @@ def refuse_long_lines() -> Iterator[None]:
         raise InputError("the row is too long", where=where, expected=f"at most {most} bytes", hint=hint) from None
 
 
-def _read_csv_sql(sheet: TableFile) -> str:
-    """Return the SQL that reads the rows of one file."""
-    columns = ", ".join(f"'c{place}': 'VARCHAR'" for place in range(len(sheet.names)))
-    quote = "'\"'" if sheet.has_quotes else "''"
-    path = quote_sql(sheet.path)
-    delimiter = quote_sql(sheet.delimiter)
-    return f"""read_csv({path}, auto_detect = false, header = false, skip = {sheet.head_lines}, delim = {delimiter},
-        quote = {quote}, escape = {quote}, columns = {{{columns}}}, null_padding = true, strict_mode = false)"""
+def _select_sql(sheet: TableFile, places: Iterable[int]) -> str:
+    """Return the SQL that reads some columns of one file."""
+    selected = [t"c{place}" for place in places]
+    columns = [t"{f'c{place}'}: 'VARCHAR'" for place in range(len(sheet.names))]
+    quote = '"' if sheet.has_quotes else ""
+    return render_sql(t"""SELECT {selected}
+        FROM read_csv({sheet.path}, auto_detect = false, header = false, skip = {sheet.head_lines},
+        delim = {sheet.delimiter}, quote = {quote}, escape = {quote}, columns = {{{columns}}},
+        null_padding = true, strict_mode = false)""")
 
 
 def open_table(

@@ -18,7 +18,7 @@ from ledger.util.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.base.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql
 from ledgerd.base.tables.cell_values import clean_cell
 from ledgerd.base.tables.dates import ParsedTime, is_year_first, normalize_date, parse_date, split_zone_name
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 
 DAY_FIRST: Final = "day-first"
 MONTH_FIRST: Final = "month-first"
@@ -284,4 +284,4 @@ def local_to_utc_sql(milliseconds: str, zone: str) -> str:
     """Return the SQL that converts a local time to UTC. milliseconds: SQL of the local time, read as if it were UTC."""
     if zone in {"", "UTC"}:
         return milliseconds
-    return f"epoch_ms(timezone({quote_sql(zone)}, make_timestamp({milliseconds} * 1000)))"
+    return render_sql(t"epoch_ms(timezone({zone}, make_timestamp({milliseconds:sql} * 1000)))")

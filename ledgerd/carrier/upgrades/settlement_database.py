@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.legs import leg_table
 from ledgerd.carrier.billing.legs.database_schema import (
     EARLIER_FACTS,
@@ -65,12 +66,12 @@ ALTER TABLE record ADD COLUMN product VARCHAR;
 ALTER TABLE settled ADD COLUMN product VARCHAR;
 ALTER TABLE known_number ADD COLUMN product VARCHAR;
 """
-SINCE_FORMAT_5: Final = f"""
-ALTER TABLE record ADD COLUMN facts {FACTS_TYPE};
+SINCE_FORMAT_5: Final = render_sql(t"""
+ALTER TABLE record ADD COLUMN facts {FACTS_TYPE:sql};
 ALTER TABLE settled ADD COLUMN id BIGINT;
-ALTER TABLE settled ADD COLUMN facts {FACTS_TYPE};
+ALTER TABLE settled ADD COLUMN facts {FACTS_TYPE:sql};
 DELETE FROM applied WHERE key = 'routes';
-"""
+""")
 """Without that key the service reads all calls again, which gives them their facts."""
 SINCE_FORMAT_6: Final = """
 ALTER TABLE record ADD COLUMN call_id BIGINT;
@@ -78,12 +79,12 @@ ALTER TABLE settled ADD COLUMN call_id BIGINT;
 """
 STEPS: Final = SINCE_FORMAT_1, SINCE_FORMAT_2, SINCE_FORMAT_3, SINCE_FORMAT_4, SINCE_FORMAT_5, SINCE_FORMAT_6
 LAST_STEP_FORMAT: Final = len(STEPS) + 1
-SPLIT_PLACES: Final = f"""
+SPLIT_PLACES: Final = render_sql(t"""
 ALTER TABLE leg RENAME TO earlier_leg;
-{TABLE}
-INSERT INTO leg BY NAME SELECT * EXCLUDE (place), {SPLIT_PLACE} FROM earlier_leg;
+{TABLE:sql}
+INSERT INTO leg BY NAME SELECT * EXCLUDE (place), {SPLIT_PLACE:sql} FROM earlier_leg;
 DROP TABLE earlier_leg;
-"""
+""")
 """Converts the first form of the table ``leg``, which had each record's place in one column."""
 _LEG_COLUMNS: Final = "SELECT column_name FROM duckdb_columns() WHERE database_name = 'book' AND table_name = 'leg'"
 
@@ -102,7 +103,7 @@ def convert_database(db: DuckDBPyConnection, file_format: int) -> None:
     if tables := [table for (table,) in db.execute(EARLIER_FACTS).fetchall()]:
         changes = "".join(f"ALTER TABLE {table} ALTER facts TYPE {FACTS_TYPE};" for table in tables)
         _commit(db, changes + (leg_table.VIEWS + VIEWS if "leg" in tables else VIEWS))
-    _commit(db, f"{LATER_TABLES} UPDATE about SET format = {FORMAT_VERSION};")
+    _commit(db, render_sql(t"{LATER_TABLES:sql} UPDATE about SET format = {FORMAT_VERSION};"))
 
 
 def _apply_steps(db: DuckDBPyConnection, file_format: int) -> None:
@@ -112,7 +113,10 @@ def _apply_steps(db: DuckDBPyConnection, file_format: int) -> None:
         # cannot alter a table that it has just changed.
         db.execute("DELETE FROM book.record WHERE NOT is_open")
         changes += "ALTER TABLE record DROP COLUMN is_open;"
-    _commit(db, f"{compress_references(db, changes)} UPDATE about SET format = {LAST_STEP_FORMAT}; {VIEWS}")
+    _commit(
+        db,
+        render_sql(t"{compress_references(db, changes):sql} UPDATE about SET format = {LAST_STEP_FORMAT}; {VIEWS:sql}"),
+    )
 
 
 def _commit(db: DuckDBPyConnection, statements: str) -> None:

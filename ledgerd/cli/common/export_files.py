@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from string.templatelib import Template
 from typing import Any, Final
 from urllib.parse import urlencode
 
@@ -20,7 +21,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
-from ledgerd.base.tables.sql import open_duckdb, quote_sql
+from ledgerd.base.tables.sql import open_duckdb, render_sql
 from ledgerd.remote import Client
 
 FORMATS: Final = {"parquet": "FORMAT parquet", "csv": "FORMAT csv, HEADER true", "jsonl": "FORMAT json"}
@@ -158,7 +159,7 @@ class ExportFolder:
         return parts
 
     def _read_part(self, path: Path) -> ExportPart:
-        sql = f"SELECT decode(key), decode(value) FROM parquet_kv_metadata({quote_sql(path)})"
+        sql = render_sql(t"SELECT decode(key), decode(value) FROM parquet_kv_metadata({path})")
         facts = dict(self.db.execute(sql).fetchall())
         return ExportPart(
             path,
@@ -171,17 +172,17 @@ class ExportFolder:
 
     def write_file(self, parts: list[ExportPart], kind: str, path: Path, *, day: str = "") -> int:
         """Write the records of all parts, or of one day, as one file; return how many. Raises ConfigError."""
-        source = f"read_parquet([{', '.join(quote_sql(part.path) for part in parts)}])"
-        where = f"WHERE setup_utc >= '{day}' AND setup_utc < DATE '{day}' + 1" if day else ""
-        ((count,),) = self.db.execute(f"SELECT count(*) FROM {source} {where}").fetchall()
+        source = t"read_parquet([{[part.path for part in parts]}])"
+        where = t"WHERE setup_utc >= {day} AND setup_utc < DATE {day} + 1" if day else t""
+        ((count,),) = self.db.execute(render_sql(t"SELECT count(*) FROM {source} {where}")).fetchall()
         texts = *TEXTS, *parts[-1].private_columns
-        columns = f"* REPLACE ({', '.join(map(formula_escaping_sql, texts))})" if kind == "csv" else "*"
-        form = FORMATS[kind]
+        columns = t"* REPLACE ({[formula_escaping_sql(name) for name in texts]})" if kind == "csv" else t"*"
+        form = t"{FORMATS[kind]:sql}"
         if kind == "parquet":
             info = ExportInfo(parts[-1].chain_id, self._query, self.from_height, parts[-1].height, day)
-            form += f", KV_METADATA {{{INFO_KEY}: {quote_sql(msgspec.json.encode(info).decode())}}}"
+            form += t", KV_METADATA {{{INFO_KEY:name}: {msgspec.json.encode(info).decode()}}}"
         with convert_disk_errors(path):
-            self.db.execute(f"COPY (SELECT {columns} FROM {source} {where}) TO {quote_sql(path)} ({form})")
+            self.db.execute(render_sql(t"COPY (SELECT {columns} FROM {source} {where}) TO {path} ({form})"))
             if parts[-1].private_columns:
                 path.chmod(0o600)
             with path.open("rb") as file:
@@ -190,9 +191,9 @@ class ExportFolder:
 
     def list_days(self, parts: list[ExportPart]) -> list[str]:
         """Return the days (UTC) of the calls."""
-        source = f"read_parquet([{', '.join(quote_sql(part.path) for part in parts)}])"
-        rows = self.db.execute(f"SELECT DISTINCT setup_utc::DATE::VARCHAR AS day FROM {source} ORDER BY day").fetchall()
-        return [day for (day,) in rows]
+        source = t"read_parquet([{[part.path for part in parts]}])"
+        query = render_sql(t"SELECT DISTINCT setup_utc::DATE::VARCHAR AS day FROM {source} ORDER BY day")
+        return [day for (day,) in self.db.execute(query).fetchall()]
 
     def close(self, *, is_done: bool) -> None:
         """Close the database; delete the folder if the export is done or has no parts."""
@@ -225,7 +226,7 @@ def convert_disk_errors(path: Path) -> Iterator[None]:
         raise ConfigError(f"cannot be written: {reason}", where=str(path), hint=hint) from None
 
 
-def formula_escaping_sql(column: str) -> str:
+def formula_escaping_sql(column: str) -> Template:
     """Return SQL for a column of texts, with a quote before each that a spreadsheet would read as a formula."""
-    signs = ", ".join(f"'{sign}'" for sign in FORMULA)
-    return f"CASE WHEN left({column}, 1) IN ({signs}) THEN '''' || {column} ELSE {column} END AS {column}"
+    name = t"{column:name}"
+    return t"CASE WHEN left({name}, 1) IN ({FORMULA}) THEN '''' || {name} ELSE {name} END AS {name}"

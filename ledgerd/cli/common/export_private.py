@@ -15,11 +15,11 @@ from typing import Final
 import msgspec
 
 from ledgerd.base.schemas.records import OWN_FIELDS_RECORDS_MAX, OwnFields, OwnFieldsList
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import bind_sql, render_sql
 from ledgerd.cli.common.export_files import ExportFolder, ExportPart, convert_disk_errors
 from ledgerd.remote import Client
 
-_COLUMNS: Final = ", ".join(f"'{name}': 'VARCHAR'" for name in OwnFields.__struct_fields__)
+_COLUMNS: Final = tuple(t"{name}: 'VARCHAR'" for name in OwnFields.__struct_fields__)
 
 
 def fetch_own_fields(client: Client, positions: Sequence[tuple[str, int]]) -> OwnFieldsList:
@@ -46,16 +46,15 @@ def with_private_fields(
 
 
 def _extend(work: ExportFolder, part: ExportPart, client: Client, member_id: str, folder: Path) -> ExportPart:
-    source = f"read_parquet({quote_sql(part.path)})"
+    source = t"read_parquet({part.path:literal})"
     lines = folder / "fields.jsonl"
-    rows = work.db.execute(f'SELECT carrier = ?, tx_id, "index" FROM {source}', [member_id])  # noqa: S608 - quoted
+    rows = work.db.execute(*bind_sql(t'SELECT carrier = {member_id}, tx_id, "index" FROM {source}'))
     with lines.open("wb") as file:
         while batch := rows.fetchmany(OWN_FIELDS_RECORDS_MAX):
             positions = [(tx_id, index) for is_own, tx_id, index in batch if is_own]
             fields = iter(fetch_own_fields(client, positions).records if positions else ())
             file.write(msgspec.json.Encoder().encode_lines([next(fields) if is_own else {} for is_own, _, _ in batch]))
-    private = f"read_json({quote_sql(lines)}, format = 'newline_delimited', columns = {{{_COLUMNS}}})"
+    private = t"read_json({lines}, format = 'newline_delimited', columns = {{{_COLUMNS}}})"
     path = folder / part.path.name
-    joined = f"SELECT * FROM {source} POSITIONAL JOIN {private}"  # noqa: S608 - quoted
-    work.db.execute(f"COPY ({joined}) TO {quote_sql(path)} (FORMAT parquet)")
+    work.db.execute(render_sql(t"COPY (SELECT * FROM {source} POSITIONAL JOIN {private}) TO {path} (FORMAT parquet)"))
     return replace(part, path=path, private_columns=OwnFields.__struct_fields__)

@@ -19,7 +19,7 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.column_names import column_hint
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
-from ledgerd.base.tables.sql import open_duckdb
+from ledgerd.base.tables.sql import open_duckdb, render_sql
 from ledgerd.base.tables.table_file import Files, as_file_list, refuse_long_lines
 from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.call_file import CallFile
@@ -319,9 +319,8 @@ class PricedFiles(Closable):
         """Return whether a guess about the deck may change the price of a call in any file."""
         if not guess.prefixes:
             return True
-        is_concerned = (
-            f"talk_ms > 0 AND (is_national OR regexp_matches(number::VARCHAR, '^({'|'.join(guess.prefixes)})'))"
-        )
+        pattern = f"^({'|'.join(guess.prefixes)})"
+        is_concerned = render_sql(t"talk_ms > 0 AND (is_national OR regexp_matches(number::VARCHAR, {pattern}))")
         return any(self.first_row(f"SELECT count(*) FROM {side} WHERE {is_concerned}")[0] for side in self.sides)
 
     def _has_rate_change(self) -> bool:

@@ -47,7 +47,7 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import CALLER_DIGITS
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.file_checks.calls.call_labels import AMBIGUOUS_DIRECTION, INBOUND_CONTEXT, OUTBOUND
 from ledgerd.file_checks.calls.column_roles import LABELS_MAX
 from ledgerd.file_checks.calls.direction_columns import VALUES_MAX, find_open_values, is_class
@@ -128,8 +128,9 @@ def selection_sql(files: Sequence[CallFile], where: Sequence[str]) -> dict[str, 
 def _matches_sql(text: str, conditions: Sequence[Condition]) -> str:
     """Return SQL that tests a text for any of the values. Case is ignored, and only ``*`` is a wildcard."""
     escapes = str.maketrans({"!": "!!", "%": "!%", "_": "!_", "*": "%"})
-    patterns = (quote_sql(condition.value.translate(escapes)) for condition in conditions)
-    return "(" + " OR ".join(f"coalesce(trim({text}), '') ILIKE {pattern} ESCAPE '!'" for pattern in patterns) + ")"
+    patterns = (condition.value.translate(escapes) for condition in conditions)
+    tests = (render_sql(t"coalesce(trim({text:sql}), '') ILIKE {pattern} ESCAPE '!'") for pattern in patterns)
+    return f"({' OR '.join(tests)})"
 
 
 def exclude_calls(db: DuckDBPyConnection, side: str, kind: str, rows: str, *, is_matched: bool = False) -> None:
@@ -149,8 +150,10 @@ def exclude_calls(db: DuckDBPyConnection, side: str, kind: str, rows: str, *, is
                 SELECT {other} AS row FROM pair WHERE {side} IN (FROM leaving_{side});
             DELETE FROM pair WHERE {side} IN (FROM leaving_{side})""")
     for name in (side, other) if is_matched else (side,):
-        db.execute(f"""INSERT INTO {name}_excluded (row, kind, seconds)
-            SELECT row, '{kind}', (talk_ms + 999) // 1000 FROM {name} WHERE row IN (FROM leaving_{name})""")
+        db.execute(
+            render_sql(t"""INSERT INTO {name:sql}_excluded (row, kind, seconds)
+            SELECT row, {kind}, (talk_ms + 999) // 1000 FROM {name:sql} WHERE row IN (FROM leaving_{name:sql})""")
+        )
         db.execute(f"DELETE FROM {name} WHERE row IN (FROM leaving_{name})")
         if is_matched:
             db.execute(f"DELETE FROM alone_{name} WHERE row IN (FROM leaving_{name})")
@@ -178,7 +181,7 @@ def _count_groups(db: DuckDBPyConnection, side: str, column: str, *, is_matched:
 
 
 def _rows_with(side: str, column: str, values: Sequence[str]) -> str:
-    return f"SELECT rowid FROM {side}_text WHERE {column} IN ({', '.join(map(quote_sql, values))})"
+    return render_sql(t"SELECT rowid FROM {side:sql}_text WHERE {column:sql} IN ({values})")
 
 
 # -- one file --------------------------------------------------------------------------------------------------------

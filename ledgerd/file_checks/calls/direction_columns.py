@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.base.tables.column_names import normalize_column_name, split_column_name
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.file_checks.calls.call_labels import OUTBOUND, direction_of, direction_sql
 from ledgerd.file_checks.calls.side_columns import columns_by_side
 from ledgerd.file_checks.verdict.choices import Condition, parse_condition
@@ -100,12 +100,10 @@ def apply_stated_directions(file: CallFile) -> str:
     # An inbound value in one column overrides an outbound one in another.
     for direction in (INBOUND, OUTBOUND):
         for column, conditions in stated.items():
-            values = [
-                quote_sql(each.value.lower()) for each in conditions if each.is_negated == (direction == OUTBOUND)
-            ]
+            values = [each.value.lower() for each in conditions if each.is_negated == (direction == OUTBOUND)]
             if values:
                 cases.append(
-                    f"WHEN lower(coalesce(trim({column.sql}), '')) IN ({', '.join(values)}) THEN '{direction}'"
+                    render_sql(t"WHEN lower(coalesce(trim({column.sql:sql}), '')) IN ({values}) THEN {direction}")
                 )
             if values and direction == INBOUND:
                 file.columns.setdefault("direction", column)

@@ -7,6 +7,7 @@ country code. A column called ``id`` may be a row counter, which must not be use
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.base.tables.phone_numbers import LAST_DIGITS
+from ledgerd.base.tables.sql import render_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -80,7 +81,9 @@ def complete_called_numbers(db: DuckDBPyConnection) -> None:
             f"""UPDATE {side} SET number = corrected.number,
             is_national = FALSE FROM corrected WHERE corrected.row = {side}.row"""
         )
-        with_code = f"'{code}' || number" if is_longer else f"regexp_replace(number::VARCHAR, '^{code}', '')"
+        with_code = render_sql(
+            t"{code} || number" if is_longer else t"regexp_replace(number::VARCHAR, {f'^{code}'}, '')"
+        )
         is_so = "TRUE" if count >= USUAL_SHARE * pairs else f"is_national AND number >= {LOCAL_END}"
         db.execute(f"""UPDATE {side} SET number = coalesce(try_cast({with_code} AS BIGINT), number),
             is_national = FALSE

@@ -14,7 +14,7 @@ from ledgerd.base.tables.amount_grammar import find_unit_letters
 from ledgerd.base.tables.amount_sql import amount_sql
 from ledgerd.base.tables.amounts import detect_decimal_separator, find_currency, read_amounts
 from ledgerd.base.tables.guesses import Alternative, Guess
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.file_checks.calls.column_contents import FITTING_SHARE
 from ledgerd.rating.decks.price_marks import ColumnMarks
 from ledgerd.rating.money import CALL_PLACES, RATE_PLACES
@@ -111,7 +111,7 @@ class SupplierCharges:
         shape = f"regexp_replace({column.sql}, '[1-9][0-9]*', '1', 'g')"
         shapes = column.sample.distinct(f"CASE WHEN regexp_matches({column.sql}, '[^0-9., -]') THEN {shape} END")
         if odd := list(filter(ColumnMarks.of(column.name, column.filled).contradicts, shapes)):
-            is_odd = f"{shape} IN ({', '.join(map(quote_sql, odd))})"
+            is_odd = render_sql(t"{shape:sql} IN ({odd})")
             self._odd_cells = column.sample.distinct(f"CASE WHEN {is_odd} THEN {column.sql} END", 1)
             self.columns["charge"] = f"CASE WHEN NOT {is_odd} THEN {self.columns['charge']} END"
 

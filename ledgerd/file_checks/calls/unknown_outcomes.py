@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.column_names import normalize_column_name
 from ledgerd.base.tables.guesses import Alternative, Guess
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.file_checks.calls.call_labels import (
     confirms_answers,
     has_causes,
@@ -93,7 +93,7 @@ def _is_understood(value: str) -> bool:
 def unknown_outcome_sql(db: DuckDBPyConnection, file: CallFile) -> str:
     """Return the condition for such rows in the table of texts."""
     found = find_unknown_outcomes(db, file)
-    return " OR ".join(f"{each.text_column} IN ({', '.join(map(quote_sql, each.calls))})" for each in found) or "FALSE"
+    return " OR ".join(render_sql(t"{each.text_column:sql} IN ({each.calls})") for each in found) or "FALSE"
 
 
 def unknown_outcome_guesses(db: DuckDBPyConnection, file: CallFile) -> Iterator[Guess]:

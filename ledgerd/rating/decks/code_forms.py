@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import InputError
 from ledger.texts import Setting, Text
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices, parse_country
 from ledgerd.rating.decks.deck_columns import FITTING_SHARE
@@ -55,14 +56,18 @@ class CodeForms:
         return [*self._remove_tech_prefix(), *self._convert_zeros()]
 
     def _sample(self, start: str = "") -> list[_Code]:
-        rows = self._db.execute(f"""SELECT prefix, destination FROM deck_row WHERE part = {self._part}
-            AND starts_with(prefix, '{start}') ORDER BY hash(prefix), line LIMIT {SAMPLE_CODES}""").fetchall()
+        rows = self._db.execute(
+            render_sql(t"""SELECT prefix, destination FROM deck_row WHERE part = {self._part}
+            AND starts_with(prefix, {start}) ORDER BY hash(prefix), line LIMIT {SAMPLE_CODES}""")
+        ).fetchall()
         return [_Code(prefix, tuple(country_codes_of(name)) if name else ()) for prefix, name in rows]
 
     def _replace(self, start: str, replacement: str = "") -> None:
-        self._db.execute(f"""UPDATE deck_row SET prefix = '{replacement}' || prefix[{len(start) + 1}:]
-            WHERE part = {self._part} AND starts_with(prefix, '{start}')
+        self._db.execute(
+            render_sql(t"""UPDATE deck_row SET prefix = {replacement} || prefix[{len(start) + 1}:]
+            WHERE part = {self._part} AND starts_with(prefix, {start})
                 AND length(prefix) + {len(replacement)} > {len(start)}""")
+        )
 
     def _removed(self, start: str, evidence: str) -> Guess:
         self._replace(start)
@@ -74,7 +79,7 @@ class CodeForms:
         if not codes or _agreement(codes, 0) > max(_agreement(codes, len(prefix)), FITTING_SHARE):
             return
         ((others,),) = self._db.execute(
-            f"DELETE FROM deck_row WHERE part = {self._part} AND NOT starts_with(prefix, '{prefix}')"
+            render_sql(t"DELETE FROM deck_row WHERE part = {self._part} AND NOT starts_with(prefix, {prefix})")
         ).fetchall()
         ignored = f" (codes without it are ignored: {others:,})" if others else ""
         yield self._removed(prefix, f"it is the specified tech prefix{ignored}")

@@ -11,6 +11,7 @@ from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.file_reading import FileReading
 from ledgerd.base.tables.guesses import Guess, with_advice
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.code_forms import CodeForms
 from ledgerd.rating.decks.column_names import with_initial_columns
@@ -119,8 +120,10 @@ def load_sheet(
     seconds = {value for row in terms.fetchall() for value in row}
     noted = apply_noted_increments(db, reader.stated, number, reading.file)
     for prefix, increment in choices.deck_terms().prefix_increments:
-        db.execute(f"""UPDATE deck_row SET minimum_s = {increment.minimum_s}, increment_s = {increment.step_s},
-            has_increment = TRUE WHERE part = {number} AND starts_with(prefix, '{prefix}')""")
+        db.execute(
+            render_sql(t"""UPDATE deck_row SET minimum_s = {increment.minimum_s}, increment_s = {increment.step_s},
+            has_increment = TRUE WHERE part = {number} AND starts_with(prefix, {prefix})""")
+        )
     claimed = {found[0] for field, found in columns.candidates.items() if field not in {"origin", "status"}}
     comments = unused.read_comments(db, rows, claimed | asked)
     unreadable = unreadable_amount_guesses(db, reader, asked)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 import msgspec
 
 from ledger.texts import Setting, Text
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.cdr.possible_callers import possible_numbers_pattern
 from ledgerd.rating.decks.peak_hours import USUAL_PEAK_HOURS, PeakHours
 from ledgerd.rating.decks.place_names import north_american_places
@@ -192,7 +193,8 @@ def _caller_region_condition_sql(codes: tuple[str, ...], rules: CallerRules) -> 
     """
 
     def region_sql(inside: tuple[str, ...]) -> str:
-        return f"CASE WHEN regexp_matches({_CALLER_DIGITS}, '^({'|'.join(inside)})') THEN 'inside' ELSE 'outside' END"
+        pattern = f"^({'|'.join(inside)})"
+        return render_sql(t"CASE WHEN regexp_matches({_CALLER_DIGITS:sql}, {pattern}) THEN 'inside' ELSE 'outside' END")
 
     earlier = " ".join(f"WHEN answer_ms < {until_ms} THEN {region_sql(old)}" for until_ms, old in rules.earlier_regions)
     # A number in national format is of the same country.
@@ -253,8 +255,8 @@ def states_by_area_code() -> dict[str, str]:
 def _hour_condition_sql(zone: str, holidays: tuple[str, ...], peak: PeakHours) -> str:
     """Return an SQL expression for the hour of the answer: its value is ``day``, ``evening`` or ``weekend``."""
     local = f"make_timestamp(({local_time_sql('answer_ms', zone)}) * 1000)"
-    days = ", ".join(f"DATE '{day}'" for day in holidays)
-    is_holiday = f"OR CAST({local} AS DATE) IN ({days})" if holidays else ""
+    days = [t"DATE {day}" for day in holidays]
+    is_holiday = render_sql(t"OR CAST({local:sql} AS DATE) IN ({days})") if holidays else ""
     return f"""CASE WHEN isodow({local}) NOT IN {list(peak.days)} {is_holiday} THEN 'weekend'
         WHEN hour({local}) * 60 + minute({local}) BETWEEN {peak.start_minute} AND {peak.end_minute - 1} THEN 'day'
         ELSE 'evening' END"""
@@ -268,4 +270,4 @@ def local_time_sql(milliseconds: str, zone: str) -> str:
     """
     if zone == "UTC":
         return milliseconds
-    return f"epoch_ms(timezone('{zone}', to_timestamp({milliseconds} / 1000)))"
+    return render_sql(t"epoch_ms(timezone({zone}, to_timestamp({milliseconds:sql} / 1000)))")

@@ -45,7 +45,7 @@ from ledgerd.base.tables.amount_sql import amount_sql
 from ledgerd.base.tables.amounts import CURRENCY_SIGNS, find_currency
 from ledgerd.base.tables.column_names import column_hint, normalize_column_name, split_column_name
 from ledgerd.base.tables.file_reading import ColumnReading
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.rating.decks.codes.code_cells import (
     CodeKind,
     note_marked_codes,
@@ -538,7 +538,7 @@ class PriceListReader:
         values = self._db.execute(f"SELECT {ends} FROM price_list_text").fetchone() or ()
         columns = zip(places, values[::3], values[1::3], values[2::3], strict=True)
         return {
-            place: f"CAST({quote_sql(least)} AS VARCHAR)"
+            place: render_sql(t"CAST({least} AS VARCHAR)")
             for place, least, most, is_full in columns
             if is_full and least is not None and least == most
         }
@@ -821,7 +821,9 @@ class PriceListReader:
                 where = describe_lines(self._db, self.sheet, row + self.sheet.head_lines + 1)
                 raise InputError("invalid increment", where=where, expected="e.g. 60 or 30/6", actual=error) from None
         default = next(iter(terms.values())) if terms else list(self._read_terms("", "", "", ""))
-        cases = " ".join(f"WHEN {quote_sql(text)} THEN {values}" for text, values in terms.items() if values != default)
+        cases = " ".join(
+            render_sql(t"WHEN {text} THEN [{values}]") for text, values in terms.items() if values != default
+        )
         return f"CASE {key} {cases} ELSE {default} END" if cases else str(default)
 
     def _read_terms(self, minimum: str, step: str, grace: str, unit: str) -> _Terms:

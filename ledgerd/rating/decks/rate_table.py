@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.rating.decks.deck_choices import BY_LRN, BY_NUMBER
 from ledgerd.rating.decks.increments import CallRounding
 from ledgerd.rating.decks.price_conditions import CallerRules, PriceListConditions
@@ -62,10 +62,13 @@ class RateTable(PosixPath):
 
     def load(self, db: DuckDBPyConnection) -> PriceList:
         """Create the table ``price_list``."""
-        db.execute(f"""CREATE TABLE price_list AS
+        columns = [t"{name}: {kind}" for name, kind in _WITH_ROUNDING.items()]
+        db.execute(
+            render_sql(t"""CREATE TABLE price_list AS
             SELECT * REPLACE (coalesce(destination, '') AS destination, coalesce(condition, '') AS condition),
                 length(prefix)::INTEGER AS length
-            FROM read_csv({quote_sql(str(self))}, header = TRUE, auto_detect = FALSE, columns = {_WITH_ROUNDING})""")
+            FROM read_csv({self}, header = TRUE, auto_detect = FALSE, columns = {{{columns}}})""")
+        )
         lengths, has_more_terms, has_grace, has_included = db.execute("""SELECT
             coalesce(list(DISTINCT length ORDER BY length DESC), []), bool_or(first_rate <> rate OR least > 0),
             bool_or(grace_s > 0), bool_or(included_s > 0) FROM price_list""").fetchall()[0]

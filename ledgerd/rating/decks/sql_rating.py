@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.rating.decks.price_conditions import CONDITION_SEPARATOR, FALLBACK_CONDITIONS
 from ledgerd.rating.decks.sql_charges import charge_sql
 
@@ -54,7 +55,7 @@ def price_calls(
         )
         if len(listed.intersection(held)) > 1:
             _keep_one_price_per_prefix(db)
-        calls = f"FROM {rated} SEMI JOIN (FROM {side}_met WHERE condition = '{name}') USING (row)"
+        calls = render_sql(t"FROM {rated:sql} SEMI JOIN (FROM {side:sql}_met WHERE condition = {name}) USING (row)")
         _add_prices(db, side, calls, "applicable_price", price_list, has_details=has_details)
     return met
 

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from ledger.util.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.base.runtime.count_format import format_count
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.assurance.detectors.blame import ATTEMPTS_MIN, CONFIRMED_SURPRISE_MIN, Blame, Cell, judge
 from ledgerd.carrier.assurance.detectors.findings import AlarmFinding, Amounts, Calls, describe_customer
 from ledgerd.carrier.assurance.detectors.history import Period
@@ -171,8 +171,8 @@ class AnswerDetector:
     ) -> dict[tuple[int, str], list[_Attempts]]:
         """Return the attempts by window and destination. A customer that surges in one window does so in all."""
         shortest = f"{calls.shortest_window_sql(WINDOWS_MS)} AS shortest"
-        wanted = f"""call WHERE {calls.ended_within(max(WINDOWS_MS))} AND {comparable}
-            AND destination IN ({", ".join(map(quote_sql, destinations))})"""
+        wanted = render_sql(t"""call WHERE {calls.ended_within(max(WINDOWS_MS)):sql} AND {comparable:sql}
+            AND destination IN ({destinations})""")
         windows = f"(VALUES {', '.join(map(str, enumerate(WINDOWS_MS)))}) windows (index, window_ms)"
         rows = calls.query(
             f"""SELECT window_ms, customer, supplier, destination, sum(attempts), sum(unrefused),

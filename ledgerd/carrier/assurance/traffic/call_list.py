@@ -8,7 +8,7 @@ import msgspec
 
 from ledger.cdr import Quality
 from ledgerd.base.schemas.types import JsonObject, Readable
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.assurance.traffic.figures import MJ_PER_WH, UG_PER_G
 from ledgerd.carrier.assurance.traffic.leg_reader import SLOT_MS, Span
 from ledgerd.carrier.assurance.traffic.legs import NO_CALLS
@@ -81,7 +81,7 @@ class MosChoice(NamedTuple):
     def mos_sql(self) -> str:
         """The MOS of an attempt, times 1000."""
         if self.partner:
-            own_side = f"if(customer = {quote_sql(self.partner)}, customer_mos_milli, supplier_mos_milli)"
+            own_side = render_sql(t"if(customer = {self.partner}, customer_mos_milli, supplier_mos_milli)")
             return f"coalesce({own_side}, mos_milli)"
         return f"coalesce({self.side}_mos_milli, mos_milli)" if self.side else "mos_milli"
 
@@ -89,8 +89,8 @@ class MosChoice(NamedTuple):
     def condition(self) -> str:
         """The choice in SQL."""
         tests = ["seconds > 0", "mos_milli > 0"]
-        tests += [f"{quote_sql(self.partner)} IN (customer, supplier)"] if self.partner else []
-        tests += [f"mos_scale = {quote_sql(self.scale)}"] if self.scale else []
+        tests += [render_sql(t"{self.partner} IN (customer, supplier)")] if self.partner else []
+        tests += [render_sql(t"mos_scale = {self.scale}")] if self.scale else []
         tests += [f"{self.mos_sql} < {self.below_milli:d}"] if self.below_milli is not None else []
         return " AND ".join(tests)
 
@@ -147,7 +147,7 @@ def find_calls(table: TrafficTable, selection: Selection, records: Collection[st
     if not records:
         return []
     selection = selection.as_spelt_in(table)
-    wanted = f"(SELECT unnest(string_split({quote_sql(' '.join(records))}, ' ')) AS place)"
+    wanted = render_sql(t"(SELECT unnest(string_split({' '.join(records)}, ' ')) AS place)")
     seed = f"(tx, index) IN (SELECT {SPLIT_PLACE} FROM {wanted})"
     parts = table.legs.latest_first(Span.of_days(selection.days), seed)
     condition = f"{selection.condition} AND (customer_record IN {wanted} OR supplier_record IN {wanted})"
@@ -156,7 +156,7 @@ def find_calls(table: TrafficTable, selection: Selection, records: Collection[st
 
 def find_attempts(table: TrafficTable, selection: Selection, record: str) -> list[TrafficCall]:
     """Return the attempt that has a record, and the others of its call that share its start and number."""
-    wanted = f"(SELECT {quote_sql(record)} AS place)"
+    wanted = render_sql(t"(SELECT {record} AS place)")
     seed = f"(tx, index) IN (SELECT {SPLIT_PLACE} FROM {wanted})"
     for part in table.legs.latest_first(Span.of_days(selection.days), seed):
         query = f"""SELECT attempts.* FROM {part} attempts SEMI JOIN (

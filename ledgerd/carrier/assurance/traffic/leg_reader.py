@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import StoreError
 from ledger.util.time_units import DAY_MS, MINUTE_MS
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.assurance.traffic.instances import Workspace
 from ledgerd.carrier.assurance.traffic.legs import ATTEMPTS, LEG_COLUMNS, NO_CALLS
 from ledgerd.carrier.assurance.traffic.spellings import Spellings
@@ -229,7 +229,7 @@ class LegReader:
         result = self._new_path()
 
         def legs_of(chain: str, legs: str) -> str:
-            record = f"{quote_sql(chain)} AS chain, place AS record" if with_records else "'' AS chain, '' AS record"
+            record = render_sql(t"{chain} AS chain, place AS record") if with_records else "'' AS chain, '' AS record"
             return f"SELECT {record}, {LEG_COLUMNS} FROM {legs} WHERE {chosen}"
 
         with _PAIRING:
@@ -320,9 +320,9 @@ def _ranges_of(slots: Sequence[int]) -> list[Span]:
 
 def copy_sql(query: str, file: Path) -> str:
     """Return the statement that writes the result of a query to a temporary file."""
-    return f"COPY ({query}) TO {quote_sql(str(file))} ({_FILE_OPTIONS})"
+    return render_sql(t"COPY ({query:sql}) TO {file} ({_FILE_OPTIONS:sql})")
 
 
 def files_sql(files: Sequence[Path]) -> str:
     """Return the SQL for the rows of such files."""
-    return f"read_parquet([{', '.join(quote_sql(str(file)) for file in files)}], hive_partitioning = false)"
+    return render_sql(t"read_parquet([{files}], hive_partitioning = false)")

@@ -5,7 +5,7 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.assurance.traffic.leg_reader import Span
 from ledgerd.carrier.assurance.traffic.legs import NAME, NO_CALLS
 from ledgerd.carrier.assurance.traffic.sums import DIMENSIONS, KEPT_APART, OF_A_CALL, PREFIX_DIGITS, SIDES, table_for
@@ -39,9 +39,7 @@ class Selection(NamedTuple):
         """The filters in SQL, with ``values`` as parameters."""
         special = {"prefix": "starts_with(prefix, $prefix)"}
         if len(self.destinations) > 1:
-            special["destination"] = (
-                f"destination IN ($destination, {', '.join(map(quote_sql, self.destinations[1:]))})"
-            )
+            special["destination"] = render_sql(t"destination IN ($destination, {self.destinations[1:]})")
         tests = (special.get(name, f"{name} = ${name}") for name in FILTERS if name in self.filters)
         return " AND ".join(("day BETWEEN {:d} AND {:d}".format(*self.days), *tests))
 
@@ -111,12 +109,12 @@ class Selection(NamedTuple):
         """Return a condition that one of the legs of each of these calls meets, as ``LegReader`` takes it."""
         values = {name: value for name, value in self.values.items() if value}
         if prefix := values.get("prefix"):
-            return f"starts_with(prefix, {quote_sql(prefix)})"
+            return render_sql(t"starts_with(prefix, {prefix})")
         customer, supplier = (_side_seed(side, values) for side in _DIRECTIONS)
         # A destination without a name is shown as its code.
         if (destination := values.get("destination")) and not destination.startswith("+"):
             variants = chain.from_iterable(map(table.legs.spellings.variants, self.destinations or [destination]))
-            named = f"{NAME} IN ({', '.join(map(quote_sql, variants))})"
+            named = render_sql(t"{NAME:sql} IN ({variants})")
             # If the customer's deck has no name, the supplier's is shown.
             return f"{customer} AND coalesce({named}, true)" if customer else named
         return customer or supplier
@@ -124,6 +122,8 @@ class Selection(NamedTuple):
 
 def _side_seed(side: str, values: Mapping[str, str]) -> str:
     partner, trunk, product = map(values.get, SIDES[side])
-    tests = [f"{name} = {quote_sql(value)}" for name, value in (("partner", partner), ("product", product)) if value]
-    tests += [f"contains(trunk, {quote_sql(trunk)})"] if trunk else []
+    tests = [
+        render_sql(t"{name:sql} = {value}") for name, value in (("partner", partner), ("product", product)) if value
+    ]
+    tests += [render_sql(t"contains(trunk, {trunk})")] if trunk else []
     return " AND ".join((f"direction = '{_DIRECTIONS[side]}'", *tests)) if tests else ""

@@ -20,7 +20,7 @@ from ledger.errors import StoreError
 from ledger.storage.durable_files import disk_errors, is_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.backup.installation import TRAFFIC_FILES
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.assurance.detectors.history_sums import HISTORY_SUMS, history_sql
 from ledgerd.carrier.assurance.traffic.instances import MEMORY_MIB, Workspace, connect
 from ledgerd.carrier.assurance.traffic.leg_reader import LegReader, Sources
@@ -101,7 +101,7 @@ class TrafficDatabase:
         self.is_damaged = False
         self._db = connect(f"{path}.spill", threads=THREADS)
         self._workspace = Workspace(Path(f"{path}.tmp-"))
-        attach = f"ATTACH {quote_sql(str(path))} AS traffic (BLOCK_SIZE {BLOCK_BYTES})"
+        attach = render_sql(t"ATTACH {path} AS traffic (BLOCK_SIZE {BLOCK_BYTES})")
         with suppress(duckdb.Error):
             if self._db.execute(f"{attach}; FROM traffic.about").fetchall() == [(_FORMAT,)]:
                 names = self._db.execute("SELECT name FROM traffic.spelling ORDER BY position").fetchall()

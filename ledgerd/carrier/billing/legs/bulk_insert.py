@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -28,7 +28,7 @@ def json_rows(columns: Mapping[str, str], rows: Rows) -> Iterator[str]:
     with tempfile.NamedTemporaryFile(prefix="ledger-settle-", suffix=".json") as file:
         file.write(msgspec.json.Encoder().encode_lines(rows))
         file.flush()
-        yield f"read_json({quote_sql(file.name)}, format = 'newline_delimited', columns = {{{kinds}}})"
+        yield render_sql(t"read_json({file.name}, format = 'newline_delimited', columns = {{{kinds:sql}}})")
 
 
 def create_table(db: DuckDBPyConnection, table: str, columns: Mapping[str, str], rows: Rows) -> None:

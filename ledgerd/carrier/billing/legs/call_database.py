@@ -51,7 +51,7 @@ from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.storage.durable_files import is_present, sync_directory
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
-from ledgerd.base.tables.sql import open_duckdb, quote_sql
+from ledgerd.base.tables.sql import open_duckdb, render_sql
 from ledgerd.carrier.billing.legs import leg_table
 from ledgerd.carrier.billing.legs.damaged_database import (
     DAMAGED_SUFFIX,
@@ -336,7 +336,7 @@ class LocalReader(DatabaseReader):
             try:
                 self._copy_cursors[path] = cursor
                 self._create_empty_copy(path)
-                cursor.execute(f"ATTACH {quote_sql(path)} AS copied")
+                cursor.execute(render_sql(t"ATTACH {path} AS copied"))
                 # DETACH leaves the rows in the write-ahead log while any transaction has listed the copy's tables.
                 cursor.execute("COPY FROM DATABASE book TO copied (DATA); CHECKPOINT copied")
             except duckdb.Error as error:
@@ -369,7 +369,7 @@ class LocalReader(DatabaseReader):
         # The copy's storage version lacks the compression of record references.
         tables = "".join(definition.replace(COMPRESSION, "") for (definition,) in self.fetch_rows(_DEFINITIONS_SQL))
         with _connect(f"{path}.spill") as db:
-            db.execute(f"ATTACH {quote_sql(path)} AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
+            db.execute(render_sql(t"ATTACH {path} AS copied (STORAGE_VERSION {COPY_STORAGE_VERSION})"))
             path.chmod(0o600)
             try:
                 db.execute(f"USE copied; BEGIN; {tables} {leg_views} {VIEWS}; COMMIT")
@@ -408,7 +408,7 @@ def open_read_only(path: Path) -> Iterator[LocalReader]:
 
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as spill, _connect(spill) as db:
         try:
-            db.execute(f"ATTACH {quote_sql(path)} AS book (READ_ONLY)")
+            db.execute(render_sql(t"ATTACH {path} AS book (READ_ONLY)"))
             # A file that was created just before a crash has no tables.
             db.execute("FROM book.about")
         except duckdb.Error as error:
@@ -429,12 +429,12 @@ def open_to_erase(path: Path) -> Iterator[DuckDBPyConnection]:
     try:
         # Move the write-ahead log into the file, so that the copy is complete. A crashed erasure may have left a log.
         with _connect(f"{path}.spill") as db:
-            db.execute(f"ATTACH {quote_sql(path)} AS book; CHECKPOINT book")
+            db.execute(render_sql(t"ATTACH {path} AS book; CHECKPOINT book"))
         changed.with_name(f"{changed.name}.wal").unlink(missing_ok=True)
         shutil.copy(path, changed)
 
         with _connect(f"{path}.spill") as db:
-            yield db.execute(f"ATTACH {quote_sql(changed)} AS book")
+            yield db.execute(render_sql(t"ATTACH {changed} AS book"))
 
         _compact(changed)
         # A damaged database that was set aside may have the data too.
@@ -506,7 +506,7 @@ class CallDatabase(LocalReader):
                 _compact(path)
                 self._deleted.unlink()
             options = "" if path is None or is_present(path) else f"(BLOCK_SIZE {BLOCK_BYTES})"
-            self.db.execute(f"ATTACH {quote_sql(where)} AS book {options}")
+            self.db.execute(render_sql(t"ATTACH {where} AS book {options:sql}"))
             self._create_or_check_tables(where, chain_id.hex(), member_id, convert)
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
         except duckdb.IOException as error:
@@ -843,8 +843,8 @@ def _compact(path: Path) -> None:
     # A crash before the last line leaves the original in place, and perhaps an unfinished copy.
     copy.unlink(missing_ok=True)
     with _connect(f"{path}.spill") as db:
-        db.execute(f"ATTACH {quote_sql(path)} AS old; CHECKPOINT old")
-        db.execute(f"ATTACH {quote_sql(copy)} AS made (BLOCK_SIZE {BLOCK_BYTES})")
+        db.execute(render_sql(t"ATTACH {path} AS old; CHECKPOINT old"))
+        db.execute(render_sql(t"ATTACH {copy} AS made (BLOCK_SIZE {BLOCK_BYTES})"))
         db.execute("COPY FROM DATABASE old TO made; DETACH made; DETACH old")
     copy.chmod(0o600)
     copy.replace(path)

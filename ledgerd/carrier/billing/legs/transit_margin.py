@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
 from ledgerd.carrier.billing.legs.leg_pairs import PAIRING_COLUMNS, pairs_sql
 from ledgerd.rating.money import format_total, to_call_units
@@ -85,7 +85,7 @@ def _read_rows(chains: Sequence[DatabaseReader], days: Days) -> list[Any]:
     with TemporaryDirectory(prefix="ledgerd-transit-") as folder:
         files = [str(Path(folder, f"{index}.parquet")) for index in range(len(chains))]
         for tables, file in zip(chains, files, strict=True):
-            tables.fetch_rows(f"COPY ({legs_in(tables)}) TO {quote_sql(file)}")
+            tables.fetch_rows(render_sql(t"COPY ({legs_in(tables):sql}) TO {file}"))
         return chains[0].fetch_rows(_ROUTES.format(legs="FROM read_parquet(?)"), [files])
 
 

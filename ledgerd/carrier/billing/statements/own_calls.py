@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from ledger.util.time_units import DAY_MS
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.legs.call_database import CallDatabase, DatabaseReader
 from ledgerd.carrier.billing.postings.books import Books
@@ -211,7 +211,7 @@ class OwnCallCounter:
     ) -> dict[str, dict[int, list[_CallGroup]]]:
         """Return the calls that the database has of a run of days, by partner and day."""
         first_day, last_day = run
-        cut_off_rows = [f"({quote_sql(name)}, {_cut_off_of(self._accounts[name].books)})" for name in partners]
+        cut_off_rows = [render_sql(t"({name}, {_cut_off_of(self._accounts[name].books)})") for name in partners]
         height = "greatest(height_ours, height_theirs, 0)"
         rows = tables.fetch_rows(
             f"""SELECT {height} <= cut_off, partner, start_ms // {DAY_MS}, {days_sql(tables, partners, last_day + 1)},

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements.record_tree import ID_DIGITS
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.formats.statement import StatementLine
 from ledgerd.carrier.billing.formats.sum_tree import CallRow
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
@@ -120,7 +120,7 @@ def days_sql(tables: DatabaseReader, partners: Collection[str], today: int) -> s
     for partner in partners:
         alike[day_sql(read_calendar(tables, partner), today)].append(partner)
     *others, (usual, _) = sorted(alike.items(), key=lambda item: len(item[1]))
-    cases = [f"WHEN partner IN ({', '.join(map(quote_sql, names))}) THEN {sql}" for sql, names in others]
+    cases = [render_sql(t"WHEN partner IN ({names}) THEN {sql:sql}") for sql, names in others]
     return f"CASE {' '.join(cases)} ELSE {usual} END" if cases else usual
 
 
@@ -136,7 +136,7 @@ def period_sql(tables: DatabaseReader, partner: str, days: Days) -> str:
     """Return the SQL condition for all calls of some billing days in ``call_row``. partner: empty for all."""
     in_days = f"{billing_day_sql(tables, partner, days[1])} BETWEEN {days[0]} AND {days[1]}"
     condition = f"{in_days} AND {_near_sql((days[0] - 1) * DAY_MS, (days[1] + 2) * DAY_MS)}"
-    return f"{condition} AND partner = {quote_sql(partner)}" if partner else condition
+    return render_sql(t"{condition:sql} AND partner = {partner}") if partner else condition
 
 
 @lru_cache(maxsize=1_024)

@@ -18,7 +18,7 @@ from typing import Any, Final, Literal, NamedTuple, cast
 import msgspec
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, CallDatabase, DatabaseReader, StoredDay
 from ledgerd.carrier.billing.postings.books import NOTHING, Basis, CallGroup, Sums
 from ledgerd.carrier.billing.postings.entries import Side, other_side
@@ -126,7 +126,7 @@ def _has_calls(tables: DatabaseReader, partner: str, days: Days) -> bool:
     """Return False if some days in UTC have no call. Most open runs have none, and planning their sums is slow."""
     first_day, last_day = days
     span = f"start_ms >= {first_day * DAY_MS} AND start_ms < {(last_day + 1) * DAY_MS}"
-    condition = f"partner = {quote_sql(partner)} AND {span}"
+    condition = render_sql(t"partner = {partner} AND {span:sql}")
     # These are the two parts of ``call_row``, which itself takes several times as long to plan.
     query = (
         f"SELECT 1 FROM book.settled WHERE {condition} UNION ALL SELECT 1 FROM book.record WHERE {condition} LIMIT 1"
@@ -383,8 +383,8 @@ def _read_stored_sums(tables: DatabaseReader, partners: Collection[str]) -> dict
     if not partners:
         return {}
     stored: dict[str, dict[int, bytes]] = {}
-    query = f"""SELECT partner, day, sums FROM book.closed_day
-        WHERE partner IN ({", ".join(map(quote_sql, partners))}) ORDER BY day"""
+    query = render_sql(t"""SELECT partner, day, sums FROM book.closed_day
+        WHERE partner IN ({partners}) ORDER BY day""")
     for partner, day, encoded in tables.fetch_rows(query):
         stored.setdefault(partner, {})[day] = encoded
     return stored
@@ -457,27 +457,28 @@ def _fetch_sums(tables: DatabaseReader, breakdowns: Sequence[Breakdown], days: D
     first_day, last_day = days
     our_record = f"CASE WHEN {_IS_NAMED} THEN record_ours END" if common.named else "NULL"
     their_record = f"CASE WHEN {_IS_NAMED} THEN record_theirs END" if common.named else "NULL"
-    query = f"""WITH {_NAMED_SQL}, calls AS (
-            SELECT *, {our_record} AS our_record, {their_record} AS their_record,
+    query = render_sql(t"""WITH {_NAMED_SQL:sql}, calls AS (
+            SELECT *, {our_record:sql} AS our_record, {their_record:sql} AS their_record,
                 coalesce(height_ours, 0) AS block_ours, coalesce(height_theirs, 0) AS block_theirs
             FROM book.call_row WHERE start_ms >= {first_day * DAY_MS} AND start_ms < {(last_day + 1) * DAY_MS}
-                AND partner IN ({", ".join(map(quote_sql, partners))})
+                AND partner IN ({partners})
                 -- Withdrawn calls stay, so that their adjustment has its cause.
-                AND outcome <> 'duplicate' AND ({IS_ANSWERED} OR is_corrected)
+                AND outcome <> 'duplicate' AND ({IS_ANSWERED:sql} OR is_corrected)
         )
         SELECT partner, start_ms // {DAY_MS} AS utc_day,
-            {days_sql(tables, partners, common.today)} AS day, {IS_INCOMING} AS is_incoming,
+            {days_sql(tables, partners, common.today):sql} AS day, {IS_INCOMING:sql} AS is_incoming,
             coalesce(currency, '') AS money,
-            CASE WHEN {IS_ANSWERED} IS NOT TRUE THEN 'matched'
+            CASE WHEN {IS_ANSWERED:sql} IS NOT TRUE THEN 'matched'
                 WHEN outcome IN ('matched', 'waiting') THEN outcome ELSE 'differs' END AS kind,
             coalesce(is_corrected, FALSE) AS corrected, our_record, their_record,
             min(block_ours), min(block_theirs), max(block_ours), max(block_theirs),
-            count(*), {units_sql("sum(abs(worth))")}, {_recorded_sql("ours")}, {_recorded_sql("theirs")},
-            count(*) FILTER ({_IS_GAP}),
-            CAST(coalesce(sum(greatest(seconds_ours, seconds_theirs)) FILTER ({_IS_GAP}), 0) AS BIGINT), {TOLERATED_SQL}
+            count(*), {units_sql("sum(abs(worth))"):sql}, {_recorded_sql("ours"):sql}, {_recorded_sql("theirs"):sql},
+            count(*) FILTER ({_IS_GAP:sql}),
+            CAST(coalesce(sum(greatest(seconds_ours, seconds_theirs)) FILTER ({_IS_GAP:sql}), 0) AS BIGINT),
+            {TOLERATED_SQL:sql}
         FROM calls
         GROUP BY partner, utc_day, day, is_incoming, money, kind, corrected, our_record, their_record,
-            {_bucket_sql("block_ours", cut_offs)}, {_bucket_sql("block_theirs", cut_offs)}"""
+            {_bucket_sql("block_ours", cut_offs):sql}, {_bucket_sql("block_theirs", cut_offs):sql}""")
     return tables.fetch_rows(query, {"named": " ".join(common.named)})
 
 

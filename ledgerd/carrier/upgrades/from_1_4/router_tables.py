@@ -80,9 +80,9 @@ def _drop_statistics(db: sqlite3.Connection, present: set[str]) -> None:
 
 
 def _move_trunk_changes(db: sqlite3.Connection) -> None:
-    row = "routing WHERE name = 'trunk changes'"
-    db.execute(f"INSERT OR IGNORE INTO trunk_change (rowid, state) SELECT 1, value FROM {row}")
-    db.execute(f"DELETE FROM {row}")
+    db.execute("""INSERT OR IGNORE INTO trunk_change (rowid, state)
+        SELECT 1, value FROM routing WHERE name = 'trunk changes'""")
+    db.execute("DELETE FROM routing WHERE name = 'trunk changes'")
 
 
 def _shorten_senders(db: sqlite3.Connection) -> None:

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.duration_columns import is_no_value
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.file_checks.calls.column_contents import Column
 from ledgerd.file_checks.calls.column_roles import is_named_utc
 from ledgerd.rating.decks.zone_names import find_zone
@@ -57,8 +57,8 @@ class RowZones(NamedTuple):
             local_sql: returns the SQL of the time, given the zone of the cells that have no offset.
             default: the zone of the rows that state none.
         """
-        cases = " ".join(f"WHEN {quote_sql(text)} THEN {quote_sql(zone)}" for text, zone in self.zones.items())
-        zone = f"CASE coalesce(trim({self.sql}), '') {cases} WHEN '' THEN {quote_sql(default or 'UTC')} END"
+        cases = " ".join(render_sql(t"WHEN {text} THEN {zone}") for text, zone in self.zones.items())
+        zone = render_sql(t"CASE coalesce(trim({self.sql:sql}), '') {cases:sql} WHEN '' THEN {default or 'UTC'} END")
         written = local_sql("")
         # A cell with an offset of its own is the same instant in any zone.
         has_offset = f"{written} = {local_sql('Etc/GMT-1')}"
@@ -86,8 +86,8 @@ def find_zone_column(columns: Iterable[Column], *, is_given: bool) -> RowZones |
         zones = {text: zone for text in texts if (zone := _read_zone(text, has_hours=has_hours))}
         # A column called "Zone" may have tariff zones, of which one happens to be spelt like a time zone.
         if zones and column.mostly(zones.get):
-            empty = ", ".join(["''", *map(quote_sql, filter(is_no_value, texts))])
-            sql = f"CASE WHEN trim({column.sql}) NOT IN ({empty}) THEN {column.sql} END"
+            empty = ["", *filter(is_no_value, texts)]
+            sql = render_sql(t"CASE WHEN trim({column.sql:sql}) NOT IN ({empty}) THEN {column.sql:sql} END")
             return RowZones(sql, zones, is_complete=len(column.filled) == len(column.cells), column=column)
     return None
 

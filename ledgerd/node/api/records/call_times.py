@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS
 from ledgerd.node.api.records.table.connections import Session
 
@@ -22,9 +23,9 @@ def count_by_minute(session: Session, members: Sequence[str], minutes: range) ->
     """Return each member's records by the minute of their setup, without duplicates and users' records."""
     span_ms = minutes.start * MINUTE_MS, minutes.stop * MINUTE_MS
     rows = session.rows(
-        f"""SELECT member_id, setup_ms // {MINUTE_MS}, count(*)
-        FROM {session.source(session.snapshot.between(*span_ms))}
-        WHERE counts AND setup_ms >= ? AND setup_ms < ? AND list_contains(?, member_id) GROUP BY ALL""",
+        render_sql(t"""SELECT member_id, setup_ms // {MINUTE_MS}, count(*)
+        FROM {session.source(session.snapshot.between(*span_ms)):sql}
+        WHERE counts AND setup_ms >= ? AND setup_ms < ? AND list_contains(?, member_id) GROUP BY ALL"""),
         [*span_ms, list(members)],
     )
     counts = defaultdict[str, Counter[int]](Counter)
@@ -37,10 +38,10 @@ def find_transactions(session: Session, member_id: str, minutes: range, height: 
     """Return the records that ``count_by_minute`` counts for a member, up to a height, in the order of the chain."""
     span_ms = minutes.start * MINUTE_MS, minutes.stop * MINUTE_MS
     rows = session.rows(
-        f"""SELECT tx_id, min(position - "index") AS first_position, list_sort(list("index"))
-        FROM {session.source(session.snapshot.between(*span_ms))}
+        render_sql(t"""SELECT tx_id, min(position - "index") AS first_position, list_sort(list("index"))
+        FROM {session.source(session.snapshot.between(*span_ms)):sql}
         WHERE counts AND setup_ms >= ? AND setup_ms < ? AND member_id = ? AND position >> {BLOCK_BITS} <= ?
-        GROUP BY tx_id ORDER BY first_position""",
+        GROUP BY tx_id ORDER BY first_position"""),
         [*span_ms, member_id, height],
     )
     return [RecordsOfTransaction(bytes.fromhex(tx_id), position, indexes) for tx_id, position, indexes in rows]

@@ -18,6 +18,7 @@ from ledger.cdr import (
 )
 from ledger.models.tables import CODECS
 from ledger.streaming_session import DeliveryMethod, LiveOrOnDemand, StreamMethod
+from ledgerd.base.tables.sql import render_sql
 
 TABLE_FORMAT: Final = 5
 """Version of the table's format. Increase it when columns or conversions change, so that older tables are rebuilt."""
@@ -172,9 +173,9 @@ EXPORTED_COLUMNS: Final = {
 def make_types_sql() -> str:
     """Return the SQL that creates the enumeration types and the table of codecs."""
     types = "".join(
-        f"CREATE TYPE {name} AS ENUM ({', '.join(repr(member.name.lower()) for member in kind)});"
+        render_sql(t"CREATE TYPE {name:sql} AS ENUM ({[member.name.lower() for member in kind]});")
         for name, kind in ENUMERATIONS.items()
     )
-    codecs = ", ".join(f"({row}, {codec.name!r})" for row, codec in sorted(CODECS.items()))
-    return f"""{types} CREATE TABLE codec (codec USMALLINT, codec_name VARCHAR);
-        INSERT INTO codec VALUES {codecs};"""
+    codecs = [t"({row}, {codec.name})" for row, codec in sorted(CODECS.items())]
+    return render_sql(t"""{types:sql} CREATE TABLE codec (codec USMALLINT, codec_name VARCHAR);
+        INSERT INTO codec VALUES {codecs};""")

@@ -18,11 +18,12 @@ from ledger.transaction import Kind
 from ledgerd.base.http.json_responses import json_response
 from ledgerd.base.schemas.chain import Conflicts
 from ledgerd.base.schemas.records import CountedTwice
+from ledgerd.base.tables.sql import bind_sql
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CDR_INTAKE, CONTEXT
 from ledgerd.node.api.records.columns import IS_ORIGINAL
-from ledgerd.node.api.records.filters import Condition, Filters, is_one_of
+from ledgerd.node.api.records.filters import Filters, is_one_of
 from ledgerd.node.api.records.record_endpoints import QUERIES
 from ledgerd.node.api.records.table.connections import Session
 from ledgerd.node.core.counted_twice import find_counted_twice
@@ -48,13 +49,13 @@ def find_counted(
     files = session.snapshot.between(first_ms, last_ms + 1)
     if not files:
         return {}
-    is_counted = Condition(
-        f"member_id = ? AND {IS_ORIGINAL} AND setup_ms BETWEEN {first_ms} AND {last_ms}", (member_id,)
+    is_counted = bind_sql(
+        t"member_id = {member_id} AND {IS_ORIGINAL:sql} AND setup_ms BETWEEN {first_ms:literal} AND {last_ms:literal}"
     )
     ends = [is_one_of("end_ms", ends_ms)] if ends_ms else []
     where = Filters((is_counted, is_one_of("setup_ms", setups_ms), *ends)).where()
-    sql = f'SELECT tx_id, "index" FROM {session.source(files)} WHERE {where.sql} ORDER BY position'
-    rows = session.rows(sql, where.parameters)
+    query = bind_sql(t'SELECT tx_id, "index" FROM {session.source(files):sql} WHERE {where} ORDER BY position')
+    rows = session.rows(*query)
     items_of = lru_cache(maxsize=1)(lambda tx_id: views.find_transaction(node, tx_id)[1].items)
     positions = ((bytes.fromhex(tx_id), index) for tx_id, index in rows)
     found = (CountedRecord(tx_id, index, read_record(items_of(tx_id)[index])) for tx_id, index in positions)

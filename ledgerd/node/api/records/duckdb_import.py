@@ -14,7 +14,7 @@ from ledger.codec import VERSION_MAX
 from ledger.compiled import load_compiled
 from ledger.errors import EncodingError, StoreDamaged
 from ledger.transaction import Kind
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS, COLUMNS
 from ledgerd.node.api.records.rows import Row, RowList, add_rows
 from ledgerd.node.core.monitoring.lean_records import decode_transaction
@@ -33,8 +33,8 @@ def read_rows_sql(path: Path) -> str:
     The expression contains the path itself: if the path were a parameter, DuckDB would plan the query twice. The
     connections have one thread, for which DuckDB's parallel reader is slower.
     """
-    return f"""read_csv({quote_sql(path)}, auto_detect = false, header = false, quote = '"', nullstr = '',
-        allow_quoted_nulls = false, buffer_size = {BUFFER_BYTES}, parallel = false, columns = {{{_TYPES}}})"""
+    return render_sql(t"""read_csv({path}, auto_detect = false, header = false, quote = '"', nullstr = '',
+        allow_quoted_nulls = false, buffer_size = {BUFFER_BYTES}, parallel = false, columns = {{{_TYPES:sql}}})""")
 
 
 def encode_rows(height: int, items: Iterable[BodyItem], transactions: Iterable[bytes | None]) -> Iterator[bytes]:

@@ -21,6 +21,7 @@ from ledger.util.caches import drop_oldest
 from ledger.util.time_units import DAY_MS, HOUR_MS
 from ledgerd.base.runtime.spelling import suggest_name
 from ledgerd.base.schemas import records as schemas
+from ledgerd.base.tables.sql import bind_sql
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.records.columns import IS_USER_RECORD
 from ledgerd.node.api.records.filters import Filters
@@ -235,5 +236,5 @@ def _read_sums(session: Session, filters: Filters, keys: Sequence[str], width_ms
     A group may have several rows.
     """
     columns = ", ".join([IS_USER_RECORD, *keys, _FIGURES_SQL])
-    for sql, parameters in sums_sql(session, filters, width_ms):
-        yield from session.rows(f"SELECT {columns} FROM ({sql}) GROUP BY ALL", parameters)
+    for sums in sums_sql(session, filters, width_ms):
+        yield from session.rows(*bind_sql(t"SELECT {columns:sql} FROM ({sums}) GROUP BY ALL"))

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from decimal import Decimal, InvalidOperation
 from enum import IntEnum
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from ledger.cdr import AudioBand, Leg, MosKind, QualityMethod, Service
 from ledger.errors import FieldError
@@ -19,6 +19,7 @@ from ledger.models.tables import CODECS
 from ledger.streaming_session import StreamMethod
 from ledgerd.base.runtime.clock import parse_time_ms
 from ledgerd.base.runtime.spelling import TEXT_MAX, suggest_name
+from ledgerd.base.tables.sql import BoundSql, bind_sql
 from ledgerd.node.api.records.columns import ENERGY_MJ, IS_ORIGINAL, MOS_MILLI, TALK_MS
 from ledgerd.records.partners.account_tags import account_tag
 
@@ -31,13 +32,6 @@ _UNENCODED_PLUS: Final = re.compile(r"(T\d\d:\d\d[\d:.,]*) (\d\d:?\d\d)")
 """A time zone whose plus sign was not encoded in the URL, and so became a space."""
 
 
-class Condition(NamedTuple):
-    """An SQL condition with its parameters."""
-
-    sql: str
-    parameters: tuple[Any, ...]
-
-
 @dataclass(frozen=True, slots=True)
 class Filters:
     """The conditions that every record of a result meets.
@@ -47,33 +41,33 @@ class Filters:
         dimensions: the conditions other than the period, if the hourly sums have their columns; else None.
     """
 
-    conditions: tuple[Condition, ...]
+    conditions: tuple[BoundSql, ...]
     from_ms: int = 0
     until_ms: int = FOREVER_MS
-    dimensions: tuple[Condition, ...] | None = None
+    dimensions: tuple[BoundSql, ...] | None = None
 
     def since(self, from_ms: int) -> Filters:
         """Return the filters for only the calls set up at ``from_ms`` or later."""
-        conditions = (*self.conditions, Condition("setup_ms >= ?", (from_ms,)))
+        conditions = (*self.conditions, bind_sql(t"setup_ms >= {from_ms}"))
         return replace(self, conditions=conditions, from_ms=max(self.from_ms, from_ms))
 
     def in_account(self, partner: str) -> Filters:
         """Return the filters for only one partner's records on the carrier's chain."""
-        is_partners = Condition("starts_with(link, ?)", (account_tag(partner).hex(),))
+        is_partners = bind_sql(t"starts_with(link, {account_tag(partner).hex()})")
         return replace(self, conditions=(*self.conditions, is_partners), dimensions=None)
 
-    def where(self, *more: Condition) -> Condition:
+    def where(self, *more: BoundSql) -> BoundSql:
         """Return all conditions and ``more``, combined with AND."""
         conditions = [*self.conditions, *more]
-        return Condition(
+        return BoundSql(
             " AND ".join(f"({condition.sql})" for condition in conditions) or "true",
             tuple(value for condition in conditions for value in condition.parameters),
         )
 
 
-def is_one_of(column: str, numbers: Iterable[int]) -> Condition:
+def is_one_of(column: str, numbers: Iterable[int]) -> BoundSql:
     """Return the condition that a column has one of many numbers. DuckDB is slow to take them as a list."""
-    return Condition(f"{column} IN (SELECT unnest(string_split(?, ' '))::BIGINT)", (" ".join(map(str, numbers)),))
+    return bind_sql(t"{column:sql} IN (SELECT unnest(string_split({' '.join(map(str, numbers))}, ' '))::BIGINT)")
 
 
 def read_filters(query: Mapping[str, str], members: Collection[str]) -> Filters:
@@ -128,28 +122,28 @@ def _check_span(query: Mapping[str, str], low: str, high: str, parse: Callable[[
         raise FieldError("invalid range", where=high, expected=f"a value greater than {low}={query[low][:TEXT_MAX]}")
 
 
-def _carrier_filter(text: str, members: Collection[str]) -> Condition:
+def _carrier_filter(text: str, members: Collection[str]) -> BoundSql:
     if text not in members:
         raise FieldError("unknown carrier", where="carrier", expected=suggest_name(text, sorted(members)))
-    return Condition("member_id = ?", (text,))
+    return bind_sql(t"member_id = {text}")
 
 
-def _time_filter(sql: str) -> Callable[[str, str], Condition]:
-    return lambda name, text: Condition(sql, (read_time_ms(name, text),))
+def _time_filter(sign: str) -> Callable[[str, str], BoundSql]:
+    return lambda name, text: bind_sql(t"setup_ms {sign:sql} {read_time_ms(name, text)}")
 
 
-def _name_filter(kind: type[IntEnum]) -> Callable[[str, str], Condition]:
+def _name_filter(kind: type[IntEnum]) -> Callable[[str, str], BoundSql]:
     names = [member.name.lower() for member in kind]
 
-    def make_condition(name: str, text: str) -> Condition:
+    def make_condition(name: str, text: str) -> BoundSql:
         if text.lower() not in names:
             raise FieldError(f"unknown {name}", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
-        return Condition(f"{name} = ?", (text.lower(),))
+        return bind_sql(t"{name:name} = {text.lower()}")
 
     return make_condition
 
 
-def _sip_filter(name: str, text: str) -> Condition:
+def _sip_filter(name: str, text: str) -> BoundSql:
     match = _SIP.fullmatch(text.lower())
     if match is None:
         raise FieldError(
@@ -160,58 +154,58 @@ def _sip_filter(name: str, text: str) -> Condition:
         )
     if match[2] == "xx":
         least = int(match[1]) * 100
-        return Condition("sip_code BETWEEN ? AND ?", (least, least + 99))
-    return Condition("sip_code = ?", (int(text),))
+        return bind_sql(t"sip_code BETWEEN {least} AND {least + 99}")
+    return bind_sql(t"sip_code = {int(text)}")
 
 
-def _zone_filter(name: str, text: str) -> Condition:
+def _zone_filter(name: str, text: str) -> BoundSql:
     if not _ZONE.fullmatch(text.upper()):
         raise FieldError(
             "invalid grid zone", where=name, expected="a country or region, e.g. GB or US-CA", actual=text[:TEXT_MAX]
         )
-    return Condition("grid_zone = ?", (text.upper(),))
+    return bind_sql(t"grid_zone = {text.upper()}")
 
 
-def _codec_filter(name: str, text: str) -> Condition:
+def _codec_filter(name: str, text: str) -> BoundSql:
     """Return the condition for a codec's name, with any packet time and with or without loss concealment."""
     rows = tuple(row for row, codec in CODECS.items() if codec.name.lower() == text.lower())
     if not rows:
         names = list(dict.fromkeys(codec.name.lower() for codec in CODECS.values()))
         raise FieldError("unknown codec", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
-    return Condition(f"codec IN ({', '.join('?' * len(rows))})", rows)
+    return bind_sql(t"codec IN ({rows})")
 
 
-def _mos_method_filter(name: str, text: str) -> Condition:
+def _mos_method_filter(name: str, text: str) -> BoundSql:
     calls, streams = ([method.name.lower() for method in kind] for kind in (QualityMethod, StreamMethod))
     lowered = text.lower()
     names = [*dict.fromkeys([*calls, *streams]), "none"]
     if lowered not in names:
         raise FieldError("unknown method", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
     if lowered == "none":
-        return Condition("mos_method IS NULL AND stream_mos_method IS NULL", ())
+        return BoundSql("mos_method IS NULL AND stream_mos_method IS NULL", ())
     columns = [column for column, of in (("mos_method", calls), ("stream_mos_method", streams)) if lowered in of]
-    return Condition(" OR ".join(f"{column} = ?" for column in columns), (lowered,) * len(columns))
+    return BoundSql(" OR ".join(f"{column} = ?" for column in columns), (lowered,) * len(columns))
 
 
-def _amount_filter(column: str, sign: str, factor: int) -> Callable[[str, str], Condition]:
-    def make_condition(name: str, text: str) -> Condition:
+def _amount_filter(column: str, sign: str, factor: int) -> Callable[[str, str], BoundSql]:
+    def make_condition(name: str, text: str) -> BoundSql:
         # The column has whole numbers: what is above 3.5 of them is above 3, and what is below 3.5 is below 4.
         scaled = _parse_decimal(name, text) * factor
-        return Condition(f"{column} {sign} ?", (math.floor(scaled) if sign == ">" else math.ceil(scaled),))
+        return bind_sql(t"{column:sql} {sign:sql} {math.floor(scaled) if sign == '>' else math.ceil(scaled)}")
 
     return make_condition
 
 
-def _counts_filter(name: str, text: str) -> Condition:
+def _counts_filter(name: str, text: str) -> BoundSql:
     choices = {"yes": IS_ORIGINAL, "no": "NOT counts", "any": "true"}
     if text not in choices:
         raise FieldError("invalid value", where=name, expected="yes, no or any", actual=text[:TEXT_MAX])
-    return Condition(choices[text], ())
+    return BoundSql(choices[text], ())
 
 
-FILTERS: Final[dict[str, Callable[[str, str], Condition]]] = {
-    "from": _time_filter("setup_ms >= ?"),
-    "until": _time_filter("setup_ms < ?"),
+FILTERS: Final[dict[str, Callable[[str, str], BoundSql]]] = {
+    "from": _time_filter(">="),
+    "until": _time_filter("<"),
     "service": _name_filter(Service),
     "leg": _name_filter(Leg),
     "sip": _sip_filter,

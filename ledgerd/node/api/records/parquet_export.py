@@ -12,8 +12,9 @@ from typing import Any, Final, NamedTuple
 
 from ledger.errors import FieldError
 from ledger.models.tables import CODECS
+from ledgerd.base.tables.sql import BoundSql, bind_sql, render_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS, EXPORTED_COLUMNS
-from ledgerd.node.api.records.filters import Condition, Filters
+from ledgerd.node.api.records.filters import Filters
 from ledgerd.node.api.records.table.connections import Session
 from ledgerd.node.api.records.table.short_links import complete_source
 from ledgerd.node.api.records.table.snapshot import RecordFile
@@ -70,15 +71,19 @@ def _block_sizes(session: Session, after: int, last: int) -> Iterator[tuple[Any,
     """Yield the height and the number of records of each block in a range that has records."""
     for file in _files_between(session, after, last):
         yield from session.rows(
-            f"SELECT position >> {BLOCK_BITS}, count(*) FROM {session.source([file])} "
-            f"WHERE {_heights_sql(after, last)} GROUP BY 1 ORDER BY 1"
+            render_sql(
+                t"SELECT position >> {BLOCK_BITS}, count(*) FROM {session.source([file]):sql} "
+                t"WHERE {_heights_sql(after, last):sql} GROUP BY 1 ORDER BY 1"
+            )
         )
 
 
 def _records_up_to(session: Session, height: int) -> int:
     rows = sum(file.rows for file in session.snapshot.records if file.last_height <= height)
     for file in _files_between(session, height, height):
-        rows += session.rows(f"SELECT count(*) FROM {session.source([file])} WHERE {_heights_sql(0, height)}")[0][0]
+        rows += session.rows(
+            render_sql(t"SELECT count(*) FROM {session.source([file]):sql} WHERE {_heights_sql(0, height):sql}")
+        )[0][0]
     return rows
 
 
@@ -100,15 +105,15 @@ def write_part(
         if file.first_ms < filters.until_ms and file.last_ms >= filters.from_ms
     ]
     source = session.source(files)
-    where = filters.where(Condition(_heights_sql(after, last), ()))
-    listed = ", ".join(f'{value} AS "{name}"' for name, value in columns.items())
+    where = filters.where(BoundSql(_heights_sql(after, last), ()))
+    listed = [t"{value:sql} AS {name:name}" for name, value in columns.items()]
     # A closed partition has its late records at the end; segments are in order.
     order = "ORDER BY position" if any(file.is_closed for file in files) else ""
     if session.snapshot.progress.has_short_links:
         source = complete_source(session, source, where)
         order = ""
-    select = f"SELECT {listed} FROM (SELECT *, {_CODEC_NAME} FROM {source} WHERE {where.sql}) {order}"
-    return session.copy(select, options, where.parameters)
+    select = bind_sql(t"SELECT {listed} FROM (SELECT *, {_CODEC_NAME:sql} FROM {source:sql} WHERE {where}) {order:sql}")
+    return session.copy(select.sql, options, select.parameters)
 
 
 def make_parquet_part(session: Session, filters: Filters, *, after: int, to_height: int | None) -> bytes:

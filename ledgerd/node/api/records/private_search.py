@@ -23,13 +23,14 @@ from ledger.transaction import Transaction
 from ledgerd.base.http.request_bodies import read_body
 from ledgerd.base.runtime.spelling import check_names
 from ledgerd.base.schemas.records import FindRequest, OwnRecords
+from ledgerd.base.tables.sql import bind_sql
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.chain.endpoints import record_document
 from ledgerd.node.api.context import CONTEXT, VIEWED_PARTNER
 from ledgerd.node.api.records.counted_records import find_counted
-from ledgerd.node.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, Filters, is_one_of, read_time_ms
+from ledgerd.node.api.records.filters import FOREVER_MS, TIME_MS_MAX, Filters, is_one_of, read_time_ms
 from ledgerd.node.api.records.own_fields import require_vault
 from ledgerd.node.api.records.record_endpoints import QUERIES, TABLE, filters_of
 from ledgerd.node.api.records.search_pages import ORDERS, first_keys, read_rows
@@ -194,12 +195,12 @@ class _SearchRun:
         while batch := list(islice(found, KEY_BATCH_SIZE)):
             setups_ms = [setup_ms for _, _, setup_ms in batch]
             where = filters.where(
-                Condition("setup_ms BETWEEN ? AND ?", (min(setups_ms), max(setups_ms))),
+                bind_sql(t"setup_ms BETWEEN {min(setups_ms)} AND {max(setups_ms)}"),
                 is_one_of("setup_ms", setups_ms),
             )
             with self._table.query() as session:
                 source = session.source(session.snapshot.between(min(setups_ms), max(setups_ms) + 1))
-                rows = session.rows(f'SELECT tx_id, "index" FROM {source} WHERE {where.sql}', where.parameters)
+                rows = session.rows(*bind_sql(t'SELECT tx_id, "index" FROM {source:sql} WHERE {where}'))
             matching = set(map(tuple, rows))
             yield from ((tx_id, index) for tx_id, index, _ in batch if (tx_id.hex(), index) in matching)
 
@@ -238,9 +239,8 @@ class _SearchRun:
 
     def _positions_by_time(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
         """Yield the positions of the member's final records in the requested range of times, the latest call first."""
-        where = Condition(
-            "member_id = ? AND setup_ms >= ? AND setup_ms < ?",
-            (self._node.member_id, search.from_ms, search.until_ms),
+        where = bind_sql(
+            t"member_id = {self._node.member_id} AND setup_ms >= {search.from_ms} AND setup_ms < {search.until_ms}"
         )
         with self._table.query() as session:
             files = session.snapshot.between(search.from_ms, search.until_ms)

@@ -17,8 +17,9 @@ import msgspec
 
 from ledger.errors import FieldError
 from ledgerd.base.schemas.records import FoundRecord
+from ledgerd.base.tables.sql import BoundSql, bind_sql, render_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS, LISTED_COLUMNS, MOS_MILLI
-from ledgerd.node.api.records.filters import Condition, Filters
+from ledgerd.node.api.records.filters import Filters
 from ledgerd.node.api.records.table.connections import Session
 from ledgerd.node.api.records.table.short_links import complete_records
 from ledgerd.node.api.records.table.snapshot import RecordFile
@@ -44,7 +45,7 @@ class Order:
 
     column: str
     is_falling: bool = False
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[BoundSql, ...] = ()
 
     @property
     def is_by_time(self) -> bool:
@@ -55,7 +56,7 @@ class Order:
 ORDERS: Final = {
     "newest": Order("setup_ms", is_falling=True),
     "oldest": Order("setup_ms"),
-    "worst": Order(MOS_MILLI, conditions=(Condition(f"{MOS_MILLI} IS NOT NULL", ()),)),
+    "worst": Order(MOS_MILLI, conditions=(BoundSql(f"{MOS_MILLI} IS NOT NULL", ()),)),
 }
 """Sort orders by the names that requests use. The first one is the default."""
 
@@ -95,13 +96,12 @@ def read_page(session: Session, filters: Filters, *, order: Order, limit: int, p
     query = sha256(repr((progress.chain_id, filters.conditions, order.is_falling)).encode()).digest()[:8]
     after = _read_token(page, query, progress.height) if page else None
     to_height = after.to_height if after is not None else progress.height
-    conditions = [Condition("position < ?", ((to_height + 1) << BLOCK_BITS,))]
+    conditions = [bind_sql(t"position < {(to_height + 1) << BLOCK_BITS}")]
     if after is not None:
         # The first comparison follows from the others, but lets DuckDB skip whole row groups.
         sign = "<" if order.is_falling else ">"
-        column = order.column
-        at = after.value, after.value, after.position
-        conditions.append(Condition(f"{column} {sign}= ? AND ({column} {sign} ? OR position {sign} ?)", at))
+        is_later = t"{order.column:sql} {sign:sql} {after.value} OR position {sign:sql} {after.position}"
+        conditions.append(bind_sql(t"{order.column:sql} {sign:sql}= {after.value} AND ({is_later})"))
         if order.is_by_time:
             later = max(filters.from_ms, after.value)
             earlier = min(filters.until_ms, after.value + 1)
@@ -114,7 +114,7 @@ def read_page(session: Session, filters: Filters, *, order: Order, limit: int, p
 
 
 def first_keys(
-    session: Session, files: Sequence[RecordFile], where: Condition, *, order: Order, count: int
+    session: Session, files: Sequence[RecordFile], where: BoundSql, *, order: Order, count: int
 ) -> list[tuple[int, int]]:
     """Return the sort value and the position of the first ``count`` matching records.
 
@@ -128,11 +128,12 @@ def first_keys(
         batch = pending[:size]
         pending = pending[size:]
         size = min(4 * size, FILE_BATCH_SIZE_MAX)
-        bound = f"{column} {sign} {keys[-1][0]}" if len(keys) == count else "true"
+        bound = t"{column:sql} {sign:sql} {keys[-1][0]:literal}" if len(keys) == count else t"true"
         keys += session.rows(
-            f"SELECT {column}, position FROM {session.source(batch)} WHERE {where.sql} AND {bound} "
-            f"ORDER BY 1 {direction}, 2 {direction} LIMIT {count}",
-            where.parameters,
+            *bind_sql(
+                t"SELECT {column:sql}, position FROM {session.source(batch):sql} WHERE {where} AND {bound} "
+                t"ORDER BY 1 {direction:sql}, 2 {direction:sql} LIMIT {count:literal}"
+            )
         )
         keys = sorted(keys, reverse=order.is_falling)[:count]
         if len(keys) == count and order.is_by_time:
@@ -150,10 +151,12 @@ def read_rows(session: Session, keys: Sequence[tuple[int, int]], columns: str, *
     files = list(dict.fromkeys(session.snapshot.file_with(position >> BLOCK_BITS) for position in sorted(positions)))
     # The ranges let DuckDB skip whole row groups.
     found = session.rows(
-        f"SELECT position, {columns} FROM {session.source(files)} "
-        f"WHERE position BETWEEN {min(positions)} AND {max(positions)} "
-        f"AND {order.column} BETWEEN {min(values)} AND {max(values)} "
-        f"AND position IN (SELECT unnest(string_split(?, ' '))::UBIGINT)",
+        render_sql(
+            t"SELECT position, {columns:sql} FROM {session.source(files):sql} "
+            t"WHERE position BETWEEN {min(positions)} AND {max(positions)} "
+            t"AND {order.column:sql} BETWEEN {min(values)} AND {max(values)} "
+            t"AND position IN (SELECT unnest(string_split(?, ' '))::UBIGINT)"
+        ),
         [" ".join(map(str, positions))],
     )
     rows = {position: row for position, *row in found}

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from ledger.errors import InputError
 from ledgerd.base.runtime.count_format import format_count
 from ledgerd.base.tables.amounts import thousands_pattern
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.calling_codes import calling_code_of
 from ledgerd.rating.decks.codes.code_grammar import MARK, is_abbreviated, is_whole, spell_out, spell_out_dashes
@@ -62,9 +62,11 @@ def _replace_cells(db: DuckDBPyConnection, column: str, replacements: dict[str, 
 
 def note_marked_codes(db: DuckDBPyConnection, sheet: TableFile, column: str) -> None:
     """Add the cells such as ``30(M)`` to the table ``marked_code``, before they lose their marks."""
-    db.execute(f"""CREATE TEMP TABLE IF NOT EXISTS marked_code (path VARCHAR, line BIGINT, cell VARCHAR);
-        INSERT INTO marked_code SELECT {quote_sql(str(sheet.path))}, rowid + {sheet.head_lines + 1}, trim({column})
-        FROM price_list_text WHERE regexp_matches({column}, '[0-9]{MARK}')""")
+    db.execute(
+        render_sql(t"""CREATE TEMP TABLE IF NOT EXISTS marked_code (path VARCHAR, line BIGINT, cell VARCHAR);
+        INSERT INTO marked_code SELECT {sheet.path}, rowid + {sheet.head_lines + 1}, trim({column:sql})
+        FROM price_list_text WHERE regexp_matches({column:sql}, '[0-9]{MARK:sql}')""")
+    )
 
 
 def refuse_partial_codes(
@@ -178,7 +180,7 @@ def remove_service_codes(db: DuckDBPyConnection, sheet: TableFile, *, column: st
     (tech_prefix, is_usual), *_ = db.execute(f"""SELECT regexp_extract({column}, '^ *([0-9]+[*#])[0-9]', 1) AS start,
         2 * count(*) > (SELECT count({column}) FROM price_list_text) FROM price_list_text
         GROUP BY start ORDER BY count(*) DESC LIMIT 1""").fetchall()
-    code = f"replace({column}, {quote_sql(tech_prefix)}, '')" if tech_prefix and is_usual else column
+    code = render_sql(t"replace({column:sql}, {tech_prefix}, '')") if tech_prefix and is_usual else column
 
     def is_service(text: str) -> str:
         return f"regexp_matches({text}, '{_SERVICE_CODE}|\\pL')"

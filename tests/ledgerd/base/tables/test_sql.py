@@ -10,7 +10,7 @@ import pytest
 
 import ledgerd
 from ledger.errors import StoreError
-from ledgerd.base.tables.sql import open_duckdb, quote_name, quote_sql
+from ledgerd.base.tables.sql import bind_sql, open_duckdb, render_sql
 
 
 def test_a_cursor_computes_in_utc_whatever_the_machines_zone():
@@ -36,13 +36,43 @@ def test_a_file_that_cannot_be_opened_is_named(tmp_path):
 def test_texts_and_names_stay_what_they_are():
     with open_duckdb(threads=1) as db:
         for text in ("Côte d'Ivoire", "'; SELECT 1 --", '"a""', "back\\", "$1 ? {}\n"):
-            result = db.execute(f"SELECT {quote_sql(text)} AS {quote_name(text)}")
-            assert (result.description[0][0], result.fetchall()) == (text, [(text,)])
+            query = t"SELECT {text} AS {text:name}"
+            for arguments in ([render_sql(query)], bind_sql(query)):
+                result = db.execute(*arguments)
+                assert (result.description[0][0], result.fetchall()) == (text, [(text,)])
+
+
+def test_parts_nest_with_their_values_in_order():
+    names, path, count = ["a'b", "?"], Path("x.parquet"), "count(*)"
+    condition = t"name IN ({names}) AND n > 1 -{-2} AND {True} IS NOT {None:literal}"
+    query = t"SELECT {count:sql}, {['a', 'b c']:name} FROM read_parquet({path:literal}) WHERE {condition}"
+    start = """SELECT count(*), "a", "b c" FROM read_parquet('x.parquet') WHERE name IN"""
+    assert render_sql(query) == f"{start} ('a''b', '?') AND n > 1 -(-2) AND TRUE IS NOT NULL"
+    assert bind_sql(t"{path}; {bind_sql(query)} LIMIT {5}") == (
+        f"?; {start} (?, ?) AND n > 1 -? AND ? IS NOT NULL LIMIT ?",
+        ("x.parquet", "a'b", "?", -2, True, 5),
+    )
+
+
+@pytest.mark.parametrize(
+    ("template", "message"),
+    [
+        (t"name LIKE '%{'x'}%'", "between quotes"),
+        (t"{'x'!r}", "unknown format"),
+        (t"{1:d}", "unknown format"),
+        (t"{1:sql}", "neither SQL nor a name"),
+        (t"{b'x'}", "bytes has no literal"),
+        (t"{bind_sql(t'{1}')}", "BoundSql has no literal"),
+    ],
+)
+def test_unsafe_or_ambiguous_template_is_refused(template, message):
+    with pytest.raises((TypeError, ValueError), match=message):
+        render_sql(template)
 
 
 def test_no_other_module_opens_duckdb_or_quotes_a_text():
     package = Path(ledgerd.__file__).parent
-    pattern = re.compile(r"""duckdb\.connect\(|replace\("'", "''"\)""")
+    pattern = re.compile(r"""duckdb\.connect\(|quote_(sql|name)\(|replace\("'", "''"\)""")
     modules = [
         path.relative_to(package).as_posix() for path in package.rglob("*.py") if pattern.search(path.read_text())
     ]

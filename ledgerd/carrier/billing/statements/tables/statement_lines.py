@@ -43,7 +43,7 @@ from typing import Any, Final, NamedTuple
 
 from ledgerd.audit.statements import files
 from ledgerd.audit.statements.record_tree import ID_DIGITS
-from ledgerd.base.tables.sql import quote_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.carrier.billing.legs.leg_table import PLACE
 from ledgerd.carrier.billing.postings.entries import Entry
@@ -168,7 +168,8 @@ class StatementLines:
         billed_height = max((statement.height for statement in statements), default=_BEFORE_FIRST_BLOCK)
         names = dict[RateUse, str]()
         sums = dict[RateUse, ChargeSums]()
-        for batch in self._read_calls(period, billed_height, _CALL_TEXTS.format(kind=quote_sql(kind))):
+        texts = _CALL_TEXTS.format(kind=render_sql(t"{kind}"))
+        for batch in self._read_calls(period, billed_height, texts):
             for use in set(batch.uses).difference(names):
                 group = self._group_of(period, use)
                 names[use] = _format_names(group)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from ledger.storage.store import Store
-from ledgerd.base.tables.sql import RETURN_FREED_MEMORY, open_duckdb, quote_sql
+from ledgerd.base.tables.sql import RETURN_FREED_MEMORY, open_duckdb, render_sql
 from ledgerd.node.api.records.columns import COLUMNS, ENUMERATIONS, make_types_sql
 from ledgerd.node.api.records.table.catalogue import Catalogue
 from ledgerd.node.api.records.table.snapshot import FileIdentity, Snapshot, TableFile
@@ -93,7 +93,7 @@ class Session:
     def copy(self, select: str, options: str, parameters: Sequence[Any] = ()) -> Path:
         """Write the result of a query to a temporary file. Raises TimeLimitExceeded, duckdb.Error."""
         path = self.draft(".tmp")
-        self.rows(f"COPY ({select}) TO {quote_sql(path)} ({options})", parameters)
+        self.rows(render_sql(t"COPY ({select:sql}) TO {path} ({options:sql})"), parameters)
         return path
 
     def place(self, draft: Path, name: str) -> FileIdentity:
@@ -195,8 +195,7 @@ class Connections:
 
 def read_files_sql(paths: Sequence[Path]) -> str:
     """Return the SQL that reads Parquet files in this order."""
-    listed = ", ".join(map(quote_sql, paths))
-    return f"read_parquet([{listed}], hive_partitioning = false)"
+    return render_sql(t"read_parquet([{paths}], hive_partitioning = false)")
 
 
 def _connect(scratch: Path) -> DuckDBPyConnection:

@@ -22,6 +22,7 @@ from ledger.errors import StoreDamaged, StoreError
 from ledger.genesis import Genesis
 from ledger.storage.store import Store
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.node.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.node.api.records.table.connections import Session, read_files_sql
 from ledgerd.node.api.records.table.short_links import SHORTENED_COLUMNS
@@ -124,10 +125,13 @@ def write_segment(session: Session, batch: BlockBatch, partition_height: int) ->
 def _convert(session: Session, batch: BlockBatch) -> tuple[Path, int, int]:
     """Convert a batch to a temporary Parquet file; return it with the earliest and the latest setup time."""
     columns = SHORTENED_COLUMNS if session.snapshot.progress.has_short_links else "*"
-    draft = session.copy(f"SELECT {columns} FROM {read_rows_sql(batch.csv)}", PARTITION_OPTIONS)
+    draft = session.copy(render_sql(t"SELECT {columns:sql} FROM {read_rows_sql(batch.csv):sql}"), PARTITION_OPTIONS)
     batch.csv.unlink()
     ((rows, void, first_ms, last_ms),) = session.rows(
-        f"SELECT count(*), count(*) FILTER (NOT counts), min(setup_ms), max(setup_ms) FROM {read_files_sql([draft])}"
+        render_sql(
+            t"SELECT count(*), count(*) FILTER (NOT counts), min(setup_ms), max(setup_ms) "
+            t"FROM {read_files_sql([draft]):sql}"
+        )
     )
     if (rows, void) != (batch.rows, batch.void):
         raise StoreDamaged(
@@ -181,7 +185,7 @@ def _segment_name(first_height: int) -> str:
 def _write_partition(session: Session, source: str) -> Path:
     """Write a partition with its late records at the end. Among the others, they would spoil all statistics."""
     ((median_ms, last_ms),) = session.rows(
-        f"SELECT approx_quantile(setup_ms::BIGINT, 0.5), max(setup_ms) FROM {source}"
+        render_sql(t"SELECT approx_quantile(setup_ms::BIGINT, 0.5), max(setup_ms) FROM {source:sql}")
     )
     # Punctual calls are spread evenly around the median.
     late_ms = max(0, 2 * median_ms - last_ms - HOUR_MS)
@@ -215,7 +219,7 @@ def write_closed_partition(
     """Write a whole partition from the chain, given its first and last block with records. Raises StoreError."""
     draft = _write_blocks(session, blocks, first_height, last_height)
     ((rows, first_ms, last_ms),) = session.rows(
-        f"SELECT count(*), min(setup_ms), max(setup_ms) FROM {read_files_sql([draft])}"
+        render_sql(t"SELECT count(*), min(setup_ms), max(setup_ms) FROM {read_files_sql([draft]):sql}")
     )
     name = partition_name(day_ms, first_height, session.snapshot.progress.chain_id)
     return RecordFile(

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from consensus.rows import read_block, read_final_id
 from ledger.errors import StoreDamaged
 from ledgerd.base.schemas.records import FoundRecord
+from ledgerd.base.tables.sql import BoundSql, bind_sql, render_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS, ENUMERATIONS
 from ledgerd.node.api.records.duckdb_import import encode_rows, read_rows_sql
-from ledgerd.node.api.records.filters import Condition
 from ledgerd.node.api.records.table.connections import Session
 from ledgerd.node.core.monitoring.lean_records import decode_record, decode_transaction
 from ledgerd.records.partners.account_tags import ACCOUNT_TAG_BYTES
@@ -35,16 +35,16 @@ def complete_records(session: Session, records: list[FoundRecord]) -> list[Found
     return [replace(record, link=links[record.tx_id].get(record.index)) for record in records]
 
 
-def complete_source(session: Session, source: str, where: Condition) -> str:
+def complete_source(session: Session, source: str, where: BoundSql) -> str:
     """Return a source with the whole rows of the blocks that have matching records, in order. Raises StoreError."""
-    query = f"SELECT DISTINCT position >> {BLOCK_BITS} FROM {source} WHERE {where.sql} ORDER BY 1"
+    query = bind_sql(t"SELECT DISTINCT position >> {BLOCK_BITS:literal} FROM {source:sql} WHERE {where} ORDER BY 1")
     store = session.store
     with (path := session.draft(".csv")).open("wb") as file:
-        for (height,) in session.rows(query, where.parameters):
+        for (height,) in session.rows(*query):
             if (block_id := read_final_id(store, height)) is None or (block := read_block(store, block_id)) is None:
                 raise StoreDamaged("a final block is missing", where=f"height {height}")
             file.writelines(encode_rows(height, block.body, store.bodies(item.tx_id for item in block.body)))
-    return f"(SELECT * REPLACE ({_AS_IN_PARQUET}) FROM {read_rows_sql(path)})"
+    return render_sql(t"(SELECT * REPLACE ({_AS_IN_PARQUET:sql}) FROM {read_rows_sql(path):sql})")
 
 
 def _read_links(session: Session, tx_id: str, indexes: Iterable[int]) -> dict[int, str]:

@@ -12,8 +12,9 @@ from itertools import batched
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
+from ledgerd.base.tables.sql import BoundSql, bind_sql, render_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS
-from ledgerd.node.api.records.filters import Condition, Filters
+from ledgerd.node.api.records.filters import Filters
 from ledgerd.node.api.records.table.connections import Session, read_files_sql
 from ledgerd.node.api.records.table.partitions import PARTITION_OPTIONS, PARTITION_RECORDS
 from ledgerd.node.api.records.table.snapshot import RecordFile, SumsFile
@@ -71,7 +72,7 @@ _RECORD_AS_SUMS: Final = ", ".join(
 )
 
 
-def sums_sql(session: Session, filters: Filters, width_ms: int) -> Iterator[Condition]:
+def sums_sql(session: Session, filters: Filters, width_ms: int) -> Iterator[BoundSql]:
     """Yield queries, with their parameters, whose rows together add up to the records that match the filters.
 
     Whole days and hours come from the sums if the filters allow it, and the rest from the records. The rows have the
@@ -87,22 +88,22 @@ def sums_sql(session: Session, filters: Filters, width_ms: int) -> Iterator[Cond
         summed_height = 0
     boundary = (summed_height + 1) << BLOCK_BITS
     if files := snapshot.between(from_ms, until_ms, above=summed_height):
-        yield _records_sql(session, files, filters.where(Condition("position >= ?", (boundary,))))
+        yield _records_sql(session, files, filters.where(bind_sql(t"position >= {boundary}")))
     if not summed_height:
         return
-    where, parameters = Filters(filters.dimensions or ()).where()
+    where = Filters(filters.dimensions or ()).where()
     for width, begin_ms, end_ms in _split(from_ms, until_ms, [w for w in (DAY_MS, HOUR_MS) if w <= width_ms]):
         if not width:
-            edge = Condition("setup_ms >= ? AND setup_ms < ? AND position < ?", (begin_ms, end_ms, boundary))
+            edge = bind_sql(t"setup_ms >= {begin_ms} AND setup_ms < {end_ms} AND position < {boundary}")
             if files := [file for file in snapshot.between(begin_ms, end_ms) if file.first_height <= summed_height]:
                 yield _records_sql(session, files, filters.where(edge))
         elif sums := _overlapping(snapshot.sums, width, begin_ms, end_ms):
-            period = f"start_ms >= {begin_ms} AND start_ms < {end_ms}"
-            yield Condition(f"FROM {session.source(sums)} WHERE {where} AND {period}", parameters)
+            period = t"start_ms >= {begin_ms} AND start_ms < {end_ms}"
+            yield bind_sql(t"FROM {session.source(sums):sql} WHERE {where} AND {period:literal}")
 
 
-def _records_sql(session: Session, files: Sequence[RecordFile], where: Condition) -> Condition:
-    return Condition(f"SELECT {_RECORD_AS_SUMS} FROM {session.source(files)} WHERE {where.sql}", where.parameters)
+def _records_sql(session: Session, files: Sequence[RecordFile], where: BoundSql) -> BoundSql:
+    return bind_sql(t"SELECT {_RECORD_AS_SUMS:sql} FROM {session.source(files):sql} WHERE {where}")
 
 
 def _split(from_ms: int, until_ms: int, widths: Sequence[int]) -> Iterator[tuple[int, int, int]]:
@@ -147,7 +148,7 @@ def add_sums(session: Session) -> bool:
 def sums_of(session: Session, files: Sequence[RecordFile], *, above: int) -> list[SumsFile]:
     """Write the hourly and daily sums of the records in ``files`` above a height, and return their files."""
     records = f"{session.verified_source(files)} WHERE position >= {(above + 1) << BLOCK_BITS}"
-    hourly = _write(session, f"(SELECT {_RECORD_AS_SUMS} FROM {records})", HOUR_MS)
+    hourly = _write(session, render_sql(t"(SELECT {_RECORD_AS_SUMS:sql} FROM {records:sql})"), HOUR_MS)
     return [*hourly, *_write(session, session.source(hourly), DAY_MS)]
 
 
@@ -179,7 +180,9 @@ def _compact(session: Session, new: Sequence[SumsFile], compacted: Sequence[Sums
         f"{_sum_by_period(session.verified_source(new), width_ms)} ORDER BY start_ms",
         "FORMAT parquet, ROW_GROUP_SIZE 8192",
     )
-    starts = session.rows(f"SELECT DISTINCT start_ms // {span_ms} * {span_ms} FROM {read_files_sql([pending])}")
+    starts = session.rows(
+        render_sql(t"SELECT DISTINCT start_ms // {span_ms} * {span_ms} FROM {read_files_sql([pending]):sql}")
+    )
     for (begin_ms,) in starts:
         end_ms = begin_ms + span_ms
         old = _overlapping(compacted, width_ms, begin_ms, end_ms)
@@ -209,7 +212,7 @@ def sums_without(session: Session, dropped: Sequence[RecordFile]) -> tuple[list[
                 rest = f"(FROM {session.verified_source([file])} WHERE start_ms >= {end_ms})"
                 added += _write(session, rest, width_ms, is_compacted=file.is_compacted)
     kept = snapshot.between(0, hour_end_ms, above=dropped[-1].last_height)
-    where = Condition(f"setup_ms < {hour_end_ms} AND position < {(summed_height + 1) << BLOCK_BITS}", ())
+    where = BoundSql(f"setup_ms < {hour_end_ms} AND position < {(summed_height + 1) << BLOCK_BITS}", ())
     for batch in batched(kept, FILE_BATCH_SIZE, strict=False):
         added += _write(session, f"({_records_sql(session, batch, where).sql})", HOUR_MS)
     remaining = [file for file in snapshot.sums if file not in removed]
@@ -223,14 +226,14 @@ def sums_without(session: Session, dropped: Sequence[RecordFile]) -> tuple[list[
 def _sum_by_period(source: str, width_ms: int) -> str:
     measures = ", ".join(f"{AGGREGATES[name]}::{kind} AS {name}" for name, (_, _, kind) in _MEASURES.items())
     keys = f"{', '.join(DIMENSIONS)}, start_ms // {width_ms} * {width_ms} AS start_ms, mos_bin"
-    return f"SELECT {keys}, {measures} FROM {source} GROUP BY ALL"
+    return render_sql(t"SELECT {keys:sql}, {measures:sql} FROM {source:sql} GROUP BY ALL")
 
 
 def _write(session: Session, source: str, width_ms: int, *, is_compacted: bool = False) -> list[SumsFile]:
     """Add up rows of sums by hour or day, and write them to a new file. Returns no file if there are no rows."""
     draft = session.copy(_sum_by_period(source, width_ms), PARTITION_OPTIONS)
     ((rows, first_ms, last_ms),) = session.rows(
-        f"SELECT count(*), min(start_ms), max(start_ms) FROM {read_files_sql([draft])}"
+        render_sql(t"SELECT count(*), min(start_ms), max(start_ms) FROM {read_files_sql([draft]):sql}")
     )
     if not rows:
         return []
