@@ -17,6 +17,8 @@ from msgspec.structs import replace
 from ledger.cdr import Leg
 from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledger.util.time_units import MINUTE_MS
+from ledgerd.cdr.channels.kept_names import as_kept_channels
+from ledgerd.cdr.channels.rows import read_channel_row
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.platforms.amended_rows import is_amended, read_amended
@@ -58,6 +60,8 @@ class _ReducedDocument(msgspec.Struct, forbid_unknown_fields=True):
     extent: Extent = ""
     pair_ends: str = ""
     """The members at the call's ends, by a node's trunks. It is no part of the hash that identifies a resent CDR."""
+    kept_channels: str = ""
+    """Those of a row of Asterisk, until it is counted; see ``cdr.channels.kept_names``. No part of that hash either."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +127,8 @@ class SensitiveCallDetector:
         else:
             call = self._without_parties(source)
             reduced = _ReducedDocument(call, None, announcement, self._extent_of(source), self._pair_ends_of(source))
+            if not source.is_sensitive and (row := read_channel_row(source)):
+                reduced.kept_channels = as_kept_channels(row.channel, row.other)
         try:
             found = read_reduced(_encode_reduced(reduced))
         except EncodingError:
@@ -177,7 +183,7 @@ NO_LIST: Final = SensitiveCallDetector()
 def _encode_reduced(reduced: _ReducedDocument) -> bytes:
     """Encode a document without its unset optional fields: its hash identifies a resent CDR."""
     document = msgspec.to_builtins(reduced)
-    for optional in ("extent", "pair_ends"):
+    for optional in ("extent", "pair_ends", "kept_channels"):
         if not document[optional]:
             del document[optional]
     holder, name = (document["part"], "call") if reduced.part else (document, "sensitive_call")

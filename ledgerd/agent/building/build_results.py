@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from ledgerd.cdr.channels.kept_names import without_kept_channels
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.cdr.platforms.amended_rows import without_amendment
 from ledgerd.cdr.platforms.questions import without_answer
@@ -90,4 +91,5 @@ def content_hash_input(platform: str, raw: str) -> str:
 
     The vault stores a keyed hash of this text as ``content``.
     """
-    return f"{platform}/{without_kept_ends(without_answer(without_export_id(without_amendment(raw))))}"
+    as_written = without_answer(without_export_id(without_amendment(raw)))
+    return f"{platform}/{without_kept_channels(without_kept_ends(as_written))}"

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from ledger.util.time_units import HOUR_MS
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.channels.counting import count_channels
+from ledgerd.cdr.channels.kept_names import anonymous_name
 from ledgerd.cdr.channels.rows import ChannelRow, may_be_row, read_channel_row
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -28,7 +29,7 @@ from ledgerd.records.vault.vault import Vault
 SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS channel_row (
         id BLOB PRIMARY KEY,        -- keyed hash of a row of Asterisk
-        channel BLOB NOT NULL,      -- keyed hashes of the names of its two channels
+        channel BLOB NOT NULL,      -- keyed hashes of the anonymous names of its two channels
         other BLOB,
         end_ms INTEGER NOT NULL,
         taken_ms INTEGER NOT NULL,
@@ -187,5 +188,6 @@ class ChannelHistory:
 
     def _hash_channels(self, rows: Sequence[ChannelRow]) -> dict[str, bytes]:
         names = [name for row in rows for name in (row.channel, row.other) if name]
-        hashes = self._vault.content_hashes([b"channel/" + name.encode("utf-8", "replace") for name in names])
+        # A sensitive row has no other names, and must be found together with the other rows of its channels.
+        hashes = self._vault.content_hashes([b"channel/" + anonymous_name(name).encode() for name in names])
         return {name: digest[:NAME_BYTES] for name, digest in zip(names, hashes, strict=True)}

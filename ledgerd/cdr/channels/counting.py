@@ -20,16 +20,17 @@ Source: docs/connect/asterisk.md, "Transfers and conferences".
 """
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from itertools import batched, chain
+from itertools import batched
 from typing import Final
 
 from msgspec.structs import replace
 
 from ledger.cdr import Leg
+from ledgerd.cdr.channels.kept_names import anonymous_name
 from ledgerd.cdr.channels.rows import GAP_MS, ChannelRow, Dialled, Span, read_channel_row
 from ledgerd.cdr.platforms.amended_rows import Amendment, amend
 from ledgerd.cdr.platforms.asterisk.adapter import plain_name
@@ -92,7 +93,9 @@ def count_channels(
     Sets ``counted`` and ``is_waiting`` in the new rows. A waiting row has no call, and must be counted again later.
     earlier: rows that were counted before; any that is also new is counted again.
     """
-    uses = Counter(name for row in chain((row for row, _ in new), earlier) for name in (row.channel, row.other) if name)
+    named = _with_full_names([*(row for row, _ in new), *earlier])
+    new, earlier = [(row, call) for row, (_, call) in zip(named, new, strict=False)], named[len(new) :]
+    uses = Counter(name for row in named for name in (row.channel, row.other) if name)
     results: list[SourceCall | None] = []
     linked: list[int] = []
     for index, (row, call) in enumerate(new):
@@ -109,6 +112,29 @@ def count_channels(
     for index, result in zip(linked, _count_linked([new[index] for index in linked], earlier, may_wait), strict=True):
         results[index] = result
     return results
+
+
+def _with_full_names(rows: list[ChannelRow]) -> list[ChannelRow]:
+    """Replace each sensitive row by a copy that names its channels as the other rows do. Copies are never stored."""
+    if not any(row.is_sensitive for row in rows):
+        return rows
+    by_anonymous_name = defaultdict[str, list[tuple[str, ChannelRow]]](list)
+    for row in rows:
+        for name in () if row.is_sensitive else filter(None, (row.channel, row.other)):
+            by_anonymous_name[anonymous_name(name)].append((name, row))
+
+    def full_name(anonymous: str, row: ChannelRow) -> str:
+        # Another server, or the same one after a restart, uses the same counters at other times.
+        for name, other in by_anonymous_name[anonymous]:
+            if max(row.setup_ms, other.setup_ms) <= min(row.end_ms, other.end_ms) + GAP_MS:
+                return name
+        return anonymous
+
+    def renamed(row: ChannelRow) -> ChannelRow:
+        counted = {full_name(name, row): span for name, span in row.counted.items()}
+        return replace(row, channel=full_name(row.channel, row), other=full_name(row.other, row), counted=counted)
+
+    return [renamed(row) if row.is_sensitive else row for row in rows]
 
 
 def _count_linked(

@@ -8,9 +8,10 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.cdr import Leg
+from ledgerd.cdr.channels import kept_names
 from ledgerd.cdr.platforms.amended_rows import FIELD
 from ledgerd.cdr.platforms.asterisk.adapter import plain_name
-from ledgerd.cdr.platforms.asterisk_rows_of_call import ADAPTER_NAMES, dials_long_number
+from ledgerd.cdr.platforms.asterisk_rows_of_call import dials_long_number
 from ledgerd.cdr.platforms.base import DocumentKind, decode_or_none
 from ledgerd.cdr.platforms.identifier_times import start_time_in_identifier
 from ledgerd.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM
@@ -27,8 +28,6 @@ GAP_MS: Final = 2_000
 """The longest time between two rows of a channel. A later row is about another channel with the same name."""
 _NAMED_PEER: Final = re.compile(r"(?:PJSIP|SIP|IAX2)/(.+)-[0-9a-f]+")
 _IN_TARGETS: Final = re.compile(r"[/@&:]")
-_CHANNELS_IN_TAG: Final = re.compile(r"(\w+/[^>]+)>(.*)@[^@]+")
-"""The From tag that Asterisk's adapters give a row. It is all that remains of a sensitive row's channels."""
 _LASTDATA_LENGTH_MAX: Final = 79
 """Asterisk cuts off longer arguments."""
 
@@ -77,7 +76,7 @@ class ChannelRow(msgspec.Struct, kw_only=True, array_like=True, gc=False):
     begins_call: bool = False
     """``channel`` is the oldest of all that it was connected with, so it is party A in each of its rows."""
     is_sensitive: bool = False
-    """The row is recorded as it is, because its fields are gone."""
+    """The row is recorded as it is, because its fields are gone. Its channels have anonymous names."""
     is_waiting: bool = False
     """It has no call yet, because further rows of its channels are still to come."""
     counted: dict[str, Span] = {}
@@ -97,7 +96,7 @@ class ChannelRow(msgspec.Struct, kw_only=True, array_like=True, gc=False):
 def may_be_row(kind: int, document: bytes) -> bool:
     """Return whether a document may be from Asterisk, without parsing it."""
     if kind == DocumentKind.MAPPED:
-        return b'"disposition"' in document and b'"channel"' in document
+        return (b'"disposition"' in document and b'"channel"' in document) or kept_names.FIELD in document
     return kind in {DocumentKind.ASTERISK_CSV, DocumentKind.ASTERISK_JSON}
 
 
@@ -141,13 +140,12 @@ def read_channel_row(call: SourceCall) -> ChannelRow | None:
 
 
 def _read_sensitive_row(call: SourceCall) -> ChannelRow | None:
-    channels = _CHANNELS_IN_TAG.fullmatch(call.from_tag) if call.platform in ADAPTER_NAMES else None
-    if channels is None:
+    channel, other = kept_names.read_kept_channels(call.raw)
+    if not channel:
         return None
-    channel, other = channels.groups()
     counted = Span(call.answer_ms, call.end_ms)
     return ChannelRow(
-        id=_digest(f"{call.call_id}/{call.from_tag}/{call.invite_cseq}"),
+        id=_digest(f"{call.call_id}/{channel}>{other}/{call.setup_ms}/{call.invite_cseq}"),
         call_id=call.call_id,
         linked_id="",
         channel=channel,

@@ -28,6 +28,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import (
     Fingerprint,
     first_key_at,
 )
+from ledgerd.cdr.channels.kept_names import without_kept_channels
 from ledgerd.cdr.numbers import DIGITS_MIN
 from ledgerd.cdr.platforms.mapping.export_rows import EXPORT_PLATFORM
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -80,7 +81,9 @@ def make_fingerprints(
     call_ids = _hashes(key, [call.call_id for call in calls], "I")
     identities = _hashes(key, [f"{call.call_id} {call.from_tag} {call.invite_cseq} {call.leg}" for call in calls], "q")
     outcomes = _hashes(key, list(map(_outcome_of, calls, dialled, strict=True)), "h")
-    contents = _hashes(key, [without_export_id(call.raw).replace(" ", "") for call in calls], "i")
+    contents = _hashes(
+        key, [without_kept_channels(without_export_id(call.raw)).replace(" ", "") for call in calls], "i"
+    )
     ends = _hashes(
         key, [call.call_id.join(["", *map(_value_of, own)]) for call, own in zip(calls, trunks, strict=True)], "i"
     )

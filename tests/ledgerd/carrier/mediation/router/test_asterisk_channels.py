@@ -153,9 +153,12 @@ async def test_seconds_are_billed_after_the_wait_if_other_rows_never_arrive(tmp_
     assert list(office.calls[0].values()) == [side]
 
 
+@pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize(("name", "seconds"), [("SIP attended transfer", 70), ("three-way call", 85)])
-async def test_rows_that_continue_a_sensitive_call_add_their_seconds_without_its_number(tmp_path, name, seconds):
-    async with Office(tmp_path, "adapter", sensitive=parse_sensitive({"numbers": [OUTSIDE]}, "GB")) as office:
+async def test_rows_that_continue_a_sensitive_call_add_their_seconds_without_its_number(
+    tmp_path, source, name, seconds
+):
+    async with Office(tmp_path, source, sensitive=parse_sensitive({"numbers": [OUTSIDE]}, "GB")) as office:
         office.connect("beta")
         for rows in office.rows_of(name, "c"):
             await office.read(rows)
