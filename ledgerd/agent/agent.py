@@ -36,6 +36,7 @@ from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.questions import LOST_CALL
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.records.made_up_tags import has_stand_in
 from ledgerd.records.sensitive_calls import SensitiveCallDetector, is_reduced, parse_stored
 from ledgerd.records.vault.pair_settings import PairSettings, read_pair_settings, write_pair_settings
 from ledgerd.records.vault.vault import Vault
@@ -106,7 +107,8 @@ class Agent(SpoolService, ChainAgent):
                 if isinstance(adapter, MappedAdapter) and not is_reduced(document) and not is_amended(document):
                     document = adapter.document_of(document)
                 other = call_in(parse_stored(adapter, document))
-                if other is not None and (other.from_tag, other.answer_ms) == (call.from_tag, call.answer_ms):
+                is_same_time = other is not None and other.answer_ms == call.answer_ms
+                if other is not None and is_same_time and (other.from_tag == call.from_tag or has_stand_in(other)):
                     return True
         return False
 

@@ -47,6 +47,7 @@ from ledgerd.cdr.platforms.quality.key_presses import (
     find_side_codec,
 )
 from ledgerd.records.energy.energy_profile import EnergyProfile
+from ledgerd.records.made_up_tags import as_stored_in_vault
 from ledgerd.records.partners.pair_linker import PairLinker
 from ledgerd.records.partners.partner_references import PartnerReferences
 from ledgerd.records.record_quality import add_quality, add_signal_levels, has_valid_quality
@@ -114,7 +115,7 @@ def build_record(
     """
     if call.is_sensitive:
         call = round_times(call)
-    private = make_private_part(private_fields(call, profile.region), salts)
+    private = make_private_part(private_fields(as_stored_in_vault(call, profile.record_key), profile.region), salts)
     known_as = call_commitment(profile.record_key, call.call_id, call.from_tag, call.invite_cseq)
     record, warnings = make_record(call, profile, party_commitment(private), known_as)
     return BuiltRecord(fit_protocol_version(record, version), private, warnings)

@@ -192,6 +192,14 @@ def _encode_reduced(reduced: _ReducedDocument) -> bytes:
     return msgspec.json.encode(document)
 
 
+def with_stored_values(document: str, **values: str) -> str:
+    """Return the replacing document of a whole call with other values in some fields of its ``SourceCall``."""
+    reduced = msgspec.json.decode(document, type=_ReducedDocument)
+    assert reduced.sensitive_call is not None
+    reduced.sensitive_call = replace(reduced.sensitive_call, **values)
+    return _encode_reduced(reduced).decode()
+
+
 def parse_fields(document: str) -> Mapping[str, object] | None:
     """Return the fields of a document in JSON or XML; None if it is neither."""
     if document.lstrip().startswith("<"):

@@ -22,6 +22,7 @@ from ledgerd.cdr.platforms.base import TIME_MS_MAX, DocumentKind
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.row_documents import encode_row
+from ledgerd.records.made_up_tags import with_tag_of
 from ledgerd.records.sensitive_calls import is_reduced
 from ledgerd.records.vault.vault import Vault
 
@@ -65,6 +66,7 @@ class AttemptConflicts:
         # The record of a terminating call with several rows keeps only the first, which may not be the answered one.
         if recorded is None or (recorded.group and recorded.leg is Leg.TERMINATING):
             return None
+        recorded = with_tag_of(recorded, new.bare)
         if new.bare.answer_ms and not recorded.answer_ms and recorded.stream is None:
             return self._build_with_second_identity(new, documents, now_ms)
         is_attempt = is_failed_attempt(new.bare, recorded) or is_failed_attempt(recorded, new.bare)

@@ -33,6 +33,7 @@ from ledgerd.cdr.platforms.leg_direction import INCOMING, OUTGOING
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.ported_numbers import locate_lrn
 from ledgerd.records.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
+from ledgerd.records.made_up_tags import as_stored_in_vault, kept_commitment
 from ledgerd.records.partners.account_tags import commitments_in_accounts
 from ledgerd.records.partners.call_routes import CallRoute, RoutingSlip, decode_slip, mark_of_routes, route_with_lrn
 from ledgerd.records.partners.partner_references import LINKS_SINCE_VERSION, with_reference
@@ -180,6 +181,9 @@ class RecordDrafter:
         profile = self._profile
         calls = [side.call for side in sides]
         known_as = call_commitments(profile.record_key, [(one.call_id, one.from_tag, one.invite_cseq) for one in calls])
+        for place, side in enumerate(sides):
+            if side.call.is_sensitive:
+                known_as[place] = kept_commitment(side.call, side.source) or known_as[place]
         if profile.linking is not None and profile.linking.tags_accounts:
             known_as = commitments_in_accounts(known_as, [call.partner for call in calls])
         drafts = self._make_records(sides)
@@ -233,7 +237,10 @@ class RecordDrafter:
             if previous is not None and side.bare is previous.bare and side.parties == previous.parties:
                 private.append(private[-1])
                 continue
-            values = encoded_private_fields(side.source, self._profile.region, side.parties)
+            stored = side.source
+            if stored.is_sensitive:
+                stored = as_stored_in_vault(stored, self._profile.record_key)
+            values = encoded_private_fields(stored, self._profile.region, side.parties)
             previous = side
             lrn_at = locate_lrn(side.source, called=values[_CALLEE], cdr=values[_RAW_CDR])
             private.append(_Private(values, _content_of(side.bare), lrn_at))

@@ -30,6 +30,7 @@ from ledgerd.cdr.platforms.questions import QUESTIONS
 from ledgerd.cdr.platforms.row_documents import ROW_ERROR_FIELD
 from ledgerd.records.builder import CarrierProfile, build_record, private_fields
 from ledgerd.records.estimated_quality import values_beyond_registry
+from ledgerd.records.made_up_tags import as_stored_in_vault
 from ledgerd.records.record_checks import EndsInFuture, check_valid
 from ledgerd.records.record_quality import LEFT_OUT_PREFIX
 
@@ -163,7 +164,7 @@ def convert_call(
         return IncompleteCall(line, error.sentence())
     except LedgerError as error:
         return RefusedCdr(line, error, find_field_value(document.document, error.where) if document is not None else "")
-    private = private_fields(call, trial.profile.region)
+    private = private_fields(as_stored_in_vault(call, trial.profile.record_key), trial.profile.region)
     notes = [*warnings, f"{NEEDS_ANSWER}: {QUESTIONS[call.question].doubt}"] if call.question in QUESTIONS else warnings
     return ConvertedCall(line, record, private, notes, _explain_mos(record, call, warnings), call.question)
 

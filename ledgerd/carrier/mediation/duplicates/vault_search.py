@@ -15,6 +15,7 @@ from ledgerd.carrier.mediation.routed_calls.fingerprint import Fingerprint
 from ledgerd.carrier.mediation.routed_calls.table import RoutingTable
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.records.made_up_tags import with_tag_of
 from ledgerd.records.partners.call_routes import CallRoute
 
 Recover = Callable[[bytes, Callable[[SourceCall], bool]], object | None]
@@ -65,7 +66,7 @@ class VaultSearch:
             return {(route.partner, self._ends.direction_of(route, read.call)) for route in routes}
 
         def is_same(recorded: SourceCall) -> bool:
-            (earlier,) = make_fingerprints(self._keys, [recorded], [trunks_of_call(recorded)])
+            (earlier,) = make_fingerprints(self._keys, [with_tag_of(recorded, read.call)], [trunks_of_call(recorded)])
             has_side = partners(side.routes) <= partners(read.route.routes)
             return is_copy(cdr, earlier) and (has_side or has_same_trunks(read, cdr, earlier))
 

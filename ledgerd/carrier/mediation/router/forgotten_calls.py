@@ -2,7 +2,7 @@
 
 The chains' vaults still have the CDR and the route of every record, so the fingerprints are computed from these, the
 newest first. A record whose CDR was erased has the fingerprint that the erasure set aside, or else only its times.
-Until a chain has been read, the calls that it may have are held.
+So has a sensitive call whose From tag was not stored. Until a chain has been read, the calls that it may have are held.
 
 Source: docs/operate/runbook.md, "A file is damaged".
 """
@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from ledger.cdr import CallRecord, read_records, talk_ms
+from ledger.cdr import CallRecord, Leg, read_records, talk_ms
 from ledger.codec import decode
 from ledger.errors import LedgerError
 from ledger.transaction import Transaction
@@ -40,6 +40,7 @@ from ledgerd.carrier.mediation.sources.source_log import source_in
 from ledgerd.carrier.mediation.trunks.missing_sides.unheld_sides import RecoveredSide, UnheldSides
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.trunks.assigned import trunks_of_call
+from ledgerd.records.made_up_tags import has_stand_in
 from ledgerd.records.partners.call_routes import CallRoute, decode_routes, talk_seconds
 from ledgerd.records.vault.vault import NumberedRecord, Vault, VaultRow
 
@@ -72,6 +73,8 @@ class _ErasedRecord(NamedTuple):
 
     row: VaultRow
     routes: tuple[CallRoute, ...]
+    sensitive_call: SourceCall | None = None
+    """Set if only its From tag is gone. It has the exact times, which its record lacks."""
 
 
 class _Progress(NamedTuple):
@@ -199,6 +202,8 @@ class ForgottenCalls:
                 recovered = self._recovery.recover_by_hash(raw, call_id, rows[key].content, vault.content_hash)
             if recovered is None:
                 erased.append(_ErasedRecord(rows[key], decode_routes(routes[key])))
+            elif has_stand_in(recovered[1]):
+                erased.append(_ErasedRecord(rows[key], decode_routes(routes[key]), recovered[1]))
             else:
                 documents, call = recovered
                 sides += (_Side(call, route, source_in(*documents[0])) for route in decode_routes(routes[key]))
@@ -306,15 +311,16 @@ def _read_erased_sides(
         encoded = read_transaction(tx_id)
         return [] if encoded is None else read_records(decode(encoded, Transaction).items)
 
-    for row, routes in records:
+    for row, routes, sensitive_call in records:
         in_transaction = records_in(row.tx_id) if row.tx_id is not None else []
-        if in_transaction and (record := in_transaction[row.index]).answer_ms:
+        record = in_transaction[row.index] if in_transaction else sensitive_call
+        if record is not None and (times := sensitive_call or record).answer_ms:
             for route in routes:
                 yield ErasedSide(
-                    setup_ms=record.setup_ms,
-                    ring_s=round((record.answer_ms - record.setup_ms) / 1000),
-                    talk_ms=talk_ms(record),
+                    setup_ms=times.setup_ms,
+                    ring_s=round((times.answer_ms - times.setup_ms) / 1000),
+                    talk_ms=talk_ms(times) if isinstance(times, CallRecord) else max(times.end_ms - times.answer_ms, 0),
                     partner=route.partner,
-                    direction=route.direction(record.leg),
+                    direction=route.direction(Leg.ORIGINATING if record.leg is None else record.leg),
                     chain=chain,
                 )
