@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from typing import Final
 
+from ledgerd.base.tables.sql import render_sql
+
 _RENAMED_PREFIX: Final = "lost_"
 
 
@@ -29,7 +31,7 @@ def drop_renamed_tables(db: sqlite3.Connection, transaction: Callable[[], Abstra
         if name.startswith(_RENAMED_PREFIX):
             try:
                 with transaction():
-                    db.execute(f"DROP TABLE {name}")
+                    db.execute(render_sql(t"DROP TABLE {name:name}"))
             except sqlite3.DatabaseError as error:
                 if not is_damage(error):
                     raise

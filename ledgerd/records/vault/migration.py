@@ -19,6 +19,7 @@ from typing import Final
 
 from ledger.errors import StoreDamaged, StoreFull
 from ledger.storage.durable_files import disk_errors, sync_directory
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.records.vault.damaged_tables import is_damage, rename_tables
 from ledgerd.records.vault.hash_index import Notify
 from ledgerd.records.vault.key_files import (
@@ -255,4 +256,4 @@ def _copy_table(db: sqlite3.Connection, name: str, table: str, sql: str) -> None
     if db.execute("SELECT 1 FROM main.sqlite_master WHERE name = ?", (name,)).fetchone() is None:
         db.execute(sql)
     if name == table:
-        db.execute(f"INSERT INTO {name} SELECT * FROM old.{name}")  # noqa: S608 - names only
+        db.execute(render_sql(t"INSERT INTO {name:name} SELECT * FROM old.{name:name}"))

@@ -83,7 +83,8 @@ class MosChoice(NamedTuple):
         if self.partner:
             own_side = render_sql(t"if(customer = {self.partner}, customer_mos_milli, supplier_mos_milli)")
             return f"coalesce({own_side}, mos_milli)"
-        return f"coalesce({self.side}_mos_milli, mos_milli)" if self.side else "mos_milli"
+        column = f"{self.side}_mos_milli"
+        return render_sql(t"coalesce({column:name}, mos_milli)") if self.side else "mos_milli"
 
     @property
     def condition(self) -> str:

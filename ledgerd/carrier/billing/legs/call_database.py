@@ -279,12 +279,12 @@ class DatabaseReader(ABC):
         """
         ((wait_ms,),) = self.fetch_rows("SELECT wait_ms FROM book.about")
         # ``arrived_ms`` is a stored column, so this condition lets DuckDB skip the older rows.
-        arrived = f"AND arrived_ms > {after_ms - wait_ms}" if self.is_current_format else ""
-        query = f"""SELECT {PUBLIC_COLUMNS} FROM book.call_row WHERE found_ms > ? AND found_ms <= ? {arrived}
+        arrived = t"AND arrived_ms > {after_ms - wait_ms}" if self.is_current_format else t""
+        query = t"""SELECT {PUBLIC_COLUMNS:sql} FROM book.call_row WHERE found_ms > ? AND found_ms <= ? {arrived}
                 AND outcome NOT IN ('matched', 'waiting') AND (? = '' OR partner = ?)
             ORDER BY found DESC, start DESC, partner, record_ours, record_theirs
-            {f"LIMIT {limit}" if limit else ""}"""
-        latest_first = self.fetch_dicts(query, [after_ms, until_ms, partner, partner])
+            {t"LIMIT {limit}" if limit else t""}"""
+        latest_first = self.fetch_dicts(render_sql(query), [after_ms, until_ms, partner, partner])
         return latest_first[::-1]
 
     def fetch_dicts(self, query: str, values: list[Any]) -> list[dict[str, Any]]:

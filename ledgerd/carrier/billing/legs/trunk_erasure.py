@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.storage.durable_files import is_present
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.legs.call_database import FILE_NAME, DatabaseReader, open_read_only, open_to_erase
 from ledgerd.carrier.billing.legs.call_quality import merge_quality_sql
 from ledgerd.carrier.billing.legs.called_numbers import ASSUMED_MARK
@@ -17,7 +18,6 @@ from ledgerd.cdr.mentions import MentionFinder
 # The database of a closed chain keeps the format of the release that wrote it.
 _TABLES: Final = """SELECT table_name FROM duckdb_columns() SEMI JOIN duckdb_tables() USING (database_oid, table_oid)
     WHERE database_name = 'book' AND column_name = 'trunk'"""
-_RENAME: Final = "UPDATE book.{table} SET trunk = nullif($new, '') WHERE trunk = $old"
 _MERGE_QUALITY: Final = merge_quality_sql("SELECT * REPLACE ($new AS trunk) FROM book.quality WHERE trunk = $old")
 
 
@@ -27,7 +27,9 @@ def find_trunks(tables: DatabaseReader, finder: MentionFinder) -> list[tuple[str
         return [
             (table, trunk)
             for (table,) in tables.fetch_rows(_TABLES)
-            for (trunk,) in tables.fetch_rows(f"SELECT DISTINCT trunk FROM book.{table} WHERE trunk <> ''")
+            for (trunk,) in tables.fetch_rows(
+                render_sql(t"SELECT DISTINCT trunk FROM book.{table:name} WHERE trunk <> ''")
+            )
             if finder.find(trunk.encode())
         ]
 
@@ -51,5 +53,6 @@ def erase_trunks(folder: Path, finder: MentionFinder, is_dry_run: bool, *, delet
                     db.execute(_MERGE_QUALITY, names)
                     db.execute("DELETE FROM book.quality WHERE trunk = ?", [trunk])
                 else:
-                    db.execute(_RENAME.format(table=table), names)
+                    rename = t"UPDATE book.{table:name} SET trunk = nullif($new, '') WHERE trunk = $old"
+                    db.execute(render_sql(rename), names)
     return len({trunk.removeprefix(ASSUMED_MARK).strip() for _, trunk in found})

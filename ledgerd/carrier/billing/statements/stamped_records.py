@@ -20,6 +20,7 @@ from ledgerd.audit.statements.record_tree import (
     record_id,
     root_of_set,
 )
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.carrier.billing.journal.own_journal import OwnJournal
 from ledgerd.carrier.billing.legs.call_database import DatabaseReader
@@ -55,13 +56,13 @@ class AccountStamp(msgspec.Struct, frozen=True):
 
 def read_new_groups(tables: DatabaseReader, partner: str, after_ms: int) -> Iterator[tuple[bytes, GroupRoutes]]:
     """Yield the leaves and routes of the answered calls that were recorded after a time, in groups."""
-    query = f"""SELECT place, destination, product, start_ms, coalesce(answer_ms, 0), talk_ms FROM book.seen
-        JOIN (SELECT DISTINCT record_ours AS place, start_ms, {NAME_SQL} AS destination,
+    query = t"""SELECT place, destination, product, start_ms, coalesce(answer_ms, 0), talk_ms FROM book.seen
+        JOIN (SELECT DISTINCT record_ours AS place, start_ms, {NAME_SQL:sql} AS destination,
                 coalesce(product, '') AS product
-            FROM book.call_row WHERE partner = $partner AND arrived_ms > {after_ms} AND {IS_ANSWERED}
+            FROM book.call_row WHERE partner = $partner AND arrived_ms > {after_ms} AND {IS_ANSWERED:sql}
         ) USING (place, start_ms)
         WHERE partner = $partner ORDER BY start_ms, place"""
-    for rows in tables.fetch_batches(query, {"partner": partner}):
+    for rows in tables.fetch_batches(render_sql(query), {"partner": partner}):
         records = [StatedRecord(record_id(place), *times) for place, _, _, *times in rows]
         routes = [StampedRoute(escape_formula(name), escape_formula(product)) for _, name, product, *_ in rows]
         distinct = {route: index for index, route in enumerate(dict.fromkeys(routes))}

@@ -14,6 +14,7 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.util.time_units import DAY_MS
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.legs.call_database import FOREVER_MS, DatabaseReader
 from ledgerd.carrier.billing.legs.database_schema import PUBLIC_COLUMNS
 from ledgerd.carrier.billing.sums.account_calls import IS_ANSWERED, LACKS_PRICE, billing_day_sql, period_sql
@@ -292,7 +293,8 @@ def read_differences(
         ((left,),) = tables.fetch_rows(f"SELECT count(*) {chosen}", values)
         first = total - left
     ordered = ", ".join(f"{part}{down}" for part in parts)
-    rows = tables.fetch_dicts(f"SELECT {PUBLIC_COLUMNS} {chosen} ORDER BY {ordered} LIMIT {most or PAGE_CALLS}", values)
+    page = t"SELECT {PUBLIC_COLUMNS:sql} {chosen:sql} ORDER BY {ordered:sql} LIMIT {most or PAGE_CALLS}"
+    rows = tables.fetch_dicts(render_sql(page), values)
     return DifferingCalls(rows, first, total, count_ignored_records(tables, days))
 
 

@@ -104,6 +104,20 @@ def test_older_vault_works_like_a_new_one(tmp_path, version):
     vault.close()
 
 
+def test_older_vault_opens_with_tables_whose_names_need_quotes(tmp_path):
+    folder = vault_of(tmp_path / "vault", 8)
+    with closing(sqlite3.connect(folder / "vault.sqlite")) as db:
+        db.executescript('CREATE TABLE "my notes" AS SELECT 7')
+    with closing(Vault(folder, SECRET)) as vault:
+        check(vault)
+        assert vault._db.execute('SELECT * FROM "my notes"').fetchall() == [(7,)]
+        vault._db.executescript('CREATE TABLE "lost_0_my notes" AS SELECT 7')
+    with closing(Vault(folder, SECRET)) as vault:
+        assert vault._db.execute("SELECT name FROM sqlite_master WHERE name LIKE '%notes'").fetchall() == [
+            ("my notes",)
+        ]
+
+
 def test_older_key_file_keeps_its_layout_until_its_month_is_erased(tmp_path):
     folder, caller = vault_of(tmp_path / "vault", 8), "+4930901820"
     backup = shutil.copytree(folder, tmp_path / "backup")

@@ -21,6 +21,7 @@ import msgspec
 from ledger.errors import StoreDamaged
 from ledger.storage.durable_files import replace_file
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.mediation.routed_calls.table_list import TABLES, Copy
 from ledgerd.records.vault.vault import Vault
 
@@ -134,7 +135,8 @@ class TableCopies:
     def _write(self, name: str) -> None:
         part = _Part.named(name)
         with self._vault.read_connection() as db:
-            cursor = db.execute(f"SELECT {part.columns} FROM {part.table} WHERE {part.condition} LIMIT {ROWS_MAX + 1}")  # noqa: S608 - constants
+            query = t"SELECT {part.columns:sql} FROM {part.table:name} WHERE {part.condition:sql} LIMIT {ROWS_MAX + 1}"
+            cursor = db.execute(render_sql(query))
             rows = cursor.fetchall()
             version = _version_of(db, name)
             columns = [column for column, *_ in cursor.description]
@@ -172,8 +174,8 @@ def _count_changes(db: sqlite3.Connection, table: str) -> None:
 def _restore_if_newer(db: sqlite3.Connection, name: str, copy: _Copy) -> None:
     if copy.version > _version_of(db, name):
         part = _Part.named(name)
-        columns = ", ".join(copy.columns)
         marks = ", ".join("?" * len(copy.columns))
-        db.execute(f"DELETE FROM {part.table} WHERE {part.condition}")  # noqa: S608 - constants
-        db.executemany(f"INSERT INTO {part.table} ({columns}) VALUES ({marks})", msgspec.msgpack.decode(copy.rows))  # noqa: S608 - authenticated
+        db.execute(render_sql(t"DELETE FROM {part.table:name} WHERE {part.condition:sql}"))
+        insert = render_sql(t"INSERT INTO {part.table:name} ({copy.columns:name}) VALUES ({marks:sql})")
+        db.executemany(insert, msgspec.msgpack.decode(copy.rows))
         db.execute("INSERT OR REPLACE INTO table_version VALUES (?, ?)", (name, copy.version))

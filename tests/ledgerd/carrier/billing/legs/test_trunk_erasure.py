@@ -35,3 +35,12 @@ def test_trunk_is_erased_and_its_calls_and_quality_remain(tmp_path: Path) -> Non
             (ASSUMED_MARK, 3, 4000, 1),
             (OTHER, 4, 4000, 1),
         ]
+
+
+def test_trunk_is_erased_from_a_table_whose_name_needs_quotes(tmp_path: Path) -> None:
+    path = tmp_path / FILE_NAME
+    with closing(CallDatabase(path, b"1", "alpha", 0)) as tables:
+        tables.db.execute('CREATE TABLE book."calls 2026-11" AS SELECT unnest(?) AS trunk', [[TRUNK, OTHER]])
+    assert erase_trunks(tmp_path, MentionFinder("+442079460777"), is_dry_run=False, delete_copies=lambda: None) == 1
+    with closing(CallDatabase(path, b"1", "alpha", 0)) as tables:
+        assert tables.fetch_rows('FROM book."calls 2026-11" ORDER BY trunk') == [(OTHER,), (None,)]

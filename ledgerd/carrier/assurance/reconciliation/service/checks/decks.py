@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from ledger.errors import ConfigError, StoreError
 from ledger.partner_references import NO_CALLER_NUMBER
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.assurance.reconciliation.service.checks.facts import Facts
 from ledgerd.carrier.backoffice.partners.own_rates import OwnRates
 from ledgerd.carrier.backoffice.partners.partner_profiles import PartnerProfile, deck_key
@@ -124,7 +125,7 @@ def _read_calls(
     tables: DatabaseReader, tariff: Tariff, rates: TariffRates, span_ms: tuple[int, int], *, subject: str
 ) -> list[_Calls]:
 
-    stage = " + ".join(f"(start_ms >= {upload.from_ms})::INTEGER" for upload in rates.uploads.values())
+    stage = " + ".join(render_sql(t"(start_ms >= {upload.from_ms})::INTEGER") for upload in rates.uploads.values())
     callers = f"AND origin = {NO_CALLER_NUMBER}" if subject == INVALID_CALLER_RATE else ""
     query = f"""SELECT coalesce(prefix, ''), max(currency), min(start_ms), max(start_ms), count(*),
             sum((talk_ms + 999) // 1000)::BIGINT, {units_sql("sum(price)")}
