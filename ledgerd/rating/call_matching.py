@@ -12,6 +12,7 @@ from itertools import product
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.base.tables.phone_numbers import LAST_DIGITS
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.pairs.clock_fit import ClockOffset
 from ledgerd.pairs.tolerances import (
     BUSY_CALLS,
@@ -112,15 +113,15 @@ def _delete_duplicates(db: DuckDBPyConnection, side: str) -> None:
         db.execute(f"DELETE FROM {side} WHERE row IN (SELECT row FROM {side}_twice)")
 
 
-def difference_reason_sql(talk_ms: int | str, is_same_number: str, is_timed_out: str = "FALSE") -> str:
+def difference_reason_sql(talk_ms: int, is_same_number: str, is_timed_out: str = "FALSE") -> str:
     """Return SQL for the reason why the paired calls ``a`` and ``b`` differ; it is null if they agree.
 
-    talk_ms: tolerance for the talk time, a number or SQL. is_same_number: SQL condition: both went to the same
-    number; null if that is unknown. is_timed_out: SQL condition: a timer ended one of them, because its BYE was lost.
+    talk_ms: tolerance for the talk time. is_same_number: SQL condition: both went to the same number;
+    null if that is unknown. is_timed_out: SQL condition: a timer ended one of them, because its BYE was lost.
     """
-    return f"""CASE WHEN (a.answer_ms IS NULL) <> (b.answer_ms IS NULL) THEN 'answered'
-        WHEN abs(a.talk_ms - b.talk_ms) > {talk_ms} THEN CASE WHEN {is_timed_out} THEN 'time-out' ELSE 'talk' END
-        WHEN NOT ({is_same_number}) THEN 'called number' END"""
+    return render_sql(t"""CASE WHEN (a.answer_ms IS NULL) <> (b.answer_ms IS NULL) THEN 'answered'
+        WHEN abs(a.talk_ms - b.talk_ms) > {talk_ms} THEN CASE WHEN {is_timed_out:sql} THEN 'time-out' ELSE 'talk' END
+        WHEN NOT ({is_same_number:sql}) THEN 'called number' END""")
 
 
 def match_calls(
@@ -150,7 +151,9 @@ def match_calls(
         db.execute(f"""CREATE OR REPLACE TEMP TABLE alone_{mine} AS FROM {view} ANTI JOIN pair ON pair.{mine} = row;
             DROP VIEW {view}""")
     digits = f"a.number % {LAST_DIGITS} = b.number % {LAST_DIGITS}" if are_phone_numbers else "a.number = b.number"
-    is_alike = f"{digits} AND (abs(a.moment - b.moment) <= {clocks.near_ms} OR {_IS_EQUAL_EXCEPT_TIME})"
+    is_alike = render_sql(
+        t"{digits:sql} AND (abs(a.moment - b.moment) <= {clocks.near_ms} OR {_IS_EQUAL_EXCEPT_TIME:sql})"
+    )
     key = f"number % {LAST_DIGITS}" if are_phone_numbers else "number"
     has_crowds = _pair_bursts(db, key, clocks.near_ms, reason_sql)
     for _ in range(CLOCK_OFFSETS_MAX):
@@ -184,8 +187,10 @@ def _pair_bursts(db: DuckDBPyConnection, key: str, near_ms: int, reason_sql: str
 
     key: SQL of the part of the number that both carriers write alike.
     """
-    db.execute(f"""CREATE OR REPLACE TEMP TABLE busy AS SELECT DISTINCT {key} AS digits FROM alone_ours
+    db.execute(
+        render_sql(t"""CREATE OR REPLACE TEMP TABLE busy AS SELECT DISTINCT {key:sql} AS digits FROM alone_ours
         GROUP BY digits, moment // {near_ms} HAVING count(*) > {BUSY_CALLS}""")
+    )
     if db.execute("SELECT count(*) FROM busy").fetchone() == (0,):
         return False
     is_busy = f"{key} IN (FROM busy)"
@@ -195,19 +200,21 @@ def _pair_bursts(db: DuckDBPyConnection, key: str, near_ms: int, reason_sql: str
     steps += [(same, SIMULTANEOUS_CALLS_MAX) for same in ("caller", talk, "NULL")]
     # Two calls that a border between slots separates are in the same slot once the borders are moved.
     for (same, calls_min), shift_ms in product(steps, (0, near_ms // 2)):
-        ranked = f"""(SELECT *, hash({key}, (moment + {shift_ms}) // {near_ms}, {same}) AS lot,
-            count(*) OVER (PARTITION BY {key}, (moment + {shift_ms}) // {near_ms}) AS calls,
+        ranked = render_sql(t"""(SELECT *, hash({key:sql}, (moment + {shift_ms}) // {near_ms}, {same:sql}) AS lot,
+            count(*) OVER (PARTITION BY {key:sql}, (moment + {shift_ms}) // {near_ms}) AS calls,
             row_number() OVER (PARTITION BY lot ORDER BY talk_ms, moment, row) AS place
-            FROM alone_{{}} WHERE {is_busy})"""
+            FROM alone_{{}} WHERE {is_busy:sql})""")
         db.execute(f"""INSERT INTO pair SELECT a.row, b.row, {is_odd}
                 FROM {ranked.format("ours")} a JOIN {ranked.format("theirs")} b USING (lot, place)
                 WHERE greatest(a.calls, b.calls) > {max(calls_min, BUSY_CALLS)};
             DELETE FROM alone_ours WHERE row IN (SELECT ours FROM pair);
             DELETE FROM alone_theirs WHERE row IN (SELECT theirs FROM pair)""")
     for side in ("ours", "theirs"):
-        db.execute(f"""CREATE OR REPLACE TEMP TABLE crowd_{side} AS FROM alone_{side} WHERE {is_busy}
-                QUALIFY count(*) OVER (PARTITION BY {key}, moment // {near_ms}) > {SIMULTANEOUS_CALLS_MAX};
-            DELETE FROM alone_{side} WHERE row IN (SELECT row FROM crowd_{side})""")
+        db.execute(
+            render_sql(t"""CREATE OR REPLACE TEMP TABLE crowd_{side:sql} AS FROM alone_{side:sql} WHERE {is_busy:sql}
+                QUALIFY count(*) OVER (PARTITION BY {key:sql}, moment // {near_ms}) > {SIMULTANEOUS_CALLS_MAX};
+            DELETE FROM alone_{side:sql} WHERE row IN (SELECT row FROM crowd_{side:sql})""")
+        )
     return True
 
 
@@ -218,8 +225,9 @@ def _is_answered_on_one_side_sql(near_ms: int) -> str:
     """
     sides = (("a", "b"), ("b", "a"))
     return " OR ".join(
-        f"""{rang}.answer_ms IS NULL AND {answered}.answer_ms IS NOT NULL AND coalesce({answered}.rang_ms, 0) = 0
-            AND {answered}.moment - {rang}.moment BETWEEN {-near_ms} AND coalesce({rang}.rang_ms, 0) + {near_ms}"""
+        render_sql(t"""{rang:name}.answer_ms IS NULL AND {answered:name}.answer_ms IS NOT NULL
+            AND coalesce({answered:name}.rang_ms, 0) = 0 AND {answered:name}.moment - {rang:name}.moment
+                BETWEEN {-near_ms} AND coalesce({rang:name}.rang_ms, 0) + {near_ms}""")
         for rang, answered in sides
     )
 
@@ -230,9 +238,9 @@ def _pair_by_time(db: DuckDBPyConnection, condition_sql: str, far_ms: int, sprea
     spread_ms: how much the two carriers' times of one call usually differ. reason_sql: as in ``match_calls``.
     """
     # DuckDB finds calls with equal slots by hash, which is much faster than comparing times.
-    slots = ", ".join(f"moment // {far_ms} + {place}" for place in (-1, 0, 1))
-    others = f"(SELECT *, unnest([{slots}]) AS slot FROM alone_theirs)"
-    near = f"a.moment // {far_ms} = b.slot AND abs(a.moment - b.moment) <= {far_ms}"
+    slots = [t"moment // {far_ms} + {place}" for place in (-1, 0, 1)]
+    others = render_sql(t"(SELECT *, unnest([{slots}]) AS slot FROM alone_theirs)")
+    near = render_sql(t"a.moment // {far_ms} = b.slot AND abs(a.moment - b.moment) <= {far_ms}")
     if _pair_best_matches(db, f"alone_ours a JOIN {others} b ON {condition_sql} AND {near}", spread_ms, reason_sql):
         for mine in ("ours", "theirs"):
             db.execute(f"DELETE FROM alone_{mine} WHERE row IN (SELECT {mine} FROM pair)")
@@ -243,11 +251,12 @@ def _mismatch_score_sql(spread_ms: int) -> str:
 
     spread_ms: how much the two carriers' times of one call usually differ.
     """
-    return f"""CAST(least(coalesce(abs(a.moment - b.moment) * {TIME_SCORE} // {spread_ms}, 0), {TIME_SCORE_MAX})
+    score = t"""CAST(least(coalesce(abs(a.moment - b.moment) * {TIME_SCORE} // {spread_ms}, 0), {TIME_SCORE_MAX})
         + CASE WHEN (a.answer_ms IS NULL) <> (b.answer_ms IS NULL) THEN {TALK_SCORE_MAX}
             ELSE least(abs(a.talk_ms - b.talk_ms) * 2, {TALK_SCORE_MAX}) END
         + coalesce(least(abs(a.rang_ms - b.rang_ms) * 2, {RINGING_SCORE_MAX}), 0)
         + coalesce(a.caller <> b.caller, FALSE)::INT * {CALLER_SCORE} AS BIGINT)"""
+    return render_sql(score)
 
 
 def _pair_best_matches(db: DuckDBPyConnection, join_sql: str, spread_ms: int, reason_sql: str) -> int:

@@ -52,6 +52,7 @@ from ledgerd.base.tables.column_names import column_hint, find_columns
 from ledgerd.base.tables.file_reading import ColumnReading, FileReading
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import DialPlan, dialled_digits_sql
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.base.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql
 from ledgerd.cdr.files.file_summary import CallDoubt
@@ -353,7 +354,9 @@ class CallFile:
             if self.switch and self.uses_stated_zone and not any(moment.is_zoned for moment in column.moments()):
                 # Local time plus the minutes west of Greenwich is UTC. A row without them uses the file's value.
                 west = self.sample.columns[self.sheet.names.index(ZONE_COLUMN)].sql
-                time = f"({time} + coalesce(CAST({west} AS BIGINT), {self.switch.minutes_west}) * {MINUTE_MS})"
+                time = render_sql(
+                    t"({time:sql} + coalesce(CAST({west:sql} AS BIGINT), {self.switch.minutes_west}) * {MINUTE_MS})"
+                )
             self._time_sql[field] = time
         return self._time_sql[field]
 

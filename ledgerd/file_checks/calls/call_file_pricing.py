@@ -271,7 +271,7 @@ class PricedFiles(Closable):
     def restrict_to_period(self, start_ms: int, end_ms: int) -> None:
         """Leave out the calls that were answered, or else began, before ``start_ms`` or from ``end_ms`` on."""
         self._has_period = True
-        self._exclude_outside(is_outside := f"NOT BETWEEN {start_ms} AND {end_ms - 1}")
+        self._exclude_outside(is_outside := render_sql(t"NOT BETWEEN {start_ms} AND {end_ms - 1}"))
         if "ours" in self.sides:
             # Our calls without a number, such as sensitive ones, cast doubt only on their own period.
             self.db.execute(f"""UPDATE ours_excluded SET kind = '{OUTSIDE_PERIOD}', why = NULL
@@ -328,7 +328,7 @@ class PricedFiles(Closable):
         first, last = self.first_row("SELECT min(answer_ms), max(answer_ms) FROM ours")
         if first is None or not self.price_list.lengths:
             return False
-        near = f"BETWEEN {first - ZONE_MS_MAX} AND {last + ZONE_MS_MAX}"
+        near = render_sql(t"BETWEEN {first - ZONE_MS_MAX} AND {last + ZONE_MS_MAX}")
         return bool(self.first_row(f"SELECT count(*) FROM price_list WHERE from_ms {near} OR until_ms {near}")[0])
 
     def totals(self) -> Totals:

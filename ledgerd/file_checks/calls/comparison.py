@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import ConfigError
 from ledger.texts import Setting
 from ledgerd.base.tables.guesses import Guess
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.table_file import Files, as_file_list
 from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles
@@ -367,7 +368,7 @@ class Comparison(PricedFiles):
             LEFT JOIN ours_text t_ours ON t_ours.rowid = row_ours
             LEFT JOIN theirs_text t_theirs ON t_theirs.rowid = row_theirs
             ORDER BY abs(coalesce(b.price, 0) - coalesce(a.price, 0)) DESC, d.start_ms, d.number
-            {f"LIMIT {limit}" if limit else ""}
+            {render_sql(t"LIMIT {limit}") if limit else ""}
         """)
         while rows := found.fetchmany(READ_ROWS):
             for outcome, why, start_ms, number, *rest in rows:

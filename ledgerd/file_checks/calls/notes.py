@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 from ledger.texts import Text
 from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.time_columns import format_utc
 from ledgerd.file_checks.calls.doubts import are_unrelated
 from ledgerd.rating.decks.price_conditions import describe_condition, describe_conditions
@@ -88,8 +89,8 @@ def _notes_on_time_ranges(comparison: Comparison) -> list[str]:
     for name, other in (("ours", "theirs"), ("theirs", "ours")):
         first, last = comparison.first_row(f"SELECT min({times[name]}), max({times[name]}) FROM {name}")
         for outside, how in (
-            (f"< {first}", f"begins at {format_utc(first)[:19]}Z"),
-            (f"> {last}", f"ends at {format_utc(last)[:19]}Z"),
+            (render_sql(t"< {first}"), f"begins at {format_utc(first)[:19]}Z"),
+            (render_sql(t"> {last}"), f"ends at {format_utc(last)[:19]}Z"),
         ):
             query = f"SELECT count(*) FROM difference WHERE outcome = 'only_{other}' AND start_ms {outside}"
             (count,) = comparison.first_row(query)

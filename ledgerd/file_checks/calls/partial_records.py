@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.util.time_units import MINUTE_MS
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.cdr.platforms.parsed_calls import CUMULATIVE, INCREMENTAL
 from ledgerd.cdr.rows.parts import (
     AMBIGUOUS_DURATIONS,
@@ -156,7 +157,7 @@ class PartialRecords:
             "mode(talk_ms)", f"talk_ms > 0 AND place <= 1 AND {self._followed_by_answer()}"
         )
         is_interval = interval_ms is not None and interval_ms % MINUTE_MS == 0
-        is_cut = f"talk_ms > 0 AND talk_ms % {interval_ms} = 0" if is_interval else "FALSE"
+        is_cut = render_sql(t"talk_ms > 0 AND talk_ms % {interval_ms} = 0") if is_interval else "FALSE"
         are_whole_calls_blank = self._exists("is_answered AND place IS NULL")
         return f"(place IS NOT NULL AND is_answered AND ({is_cut} OR {are_whole_calls_blank} AND place = 1))"
 

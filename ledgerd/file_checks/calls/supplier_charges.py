@@ -123,7 +123,7 @@ class SupplierCharges:
         self._scale = next((scale for scale in SCALES if 0.5 < (factor or 0) / scale < 2.5), 1)
         # Their rounding and ours may each be off by one in the last decimal.
         tolerance = max(10 ** max(RATE_PLACES - self._places, 0) // self._scale, UNITS_PER_CALL_UNIT)
-        self._db.execute(f"""
+        view = t"""
             CREATE VIEW charged AS
             SELECT *, coalesce(abs(charge - price) > {tolerance} OR abs(billed_s - deck_s) > 1, FALSE) AS is_wrong
             FROM (SELECT row, coalesce(start_ms, answer_ms) AS start_ms, number,
@@ -131,8 +131,9 @@ class SupplierCharges:
                 charge // {self._scale} AS charge,
                 CASE WHEN answer_ms IS NULL THEN 0 ELSE price * {UNITS_PER_CALL_UNIT} END AS price,
                 billed_ms // 1000 AS billed_s, CASE WHEN answer_ms IS NULL THEN 0 ELSE billed END AS deck_s
-                FROM {calls})
-        """)
+                FROM {calls:sql})
+        """
+        self._db.execute(render_sql(view))
 
     def _sums(self, destination: str, rest: str) -> list[ChargeTotals]:
         rows = self._db.execute(f"""SELECT {destination}, count(*) FILTER (seconds > 0 OR is_wrong),
@@ -152,10 +153,10 @@ class SupplierCharges:
 
     def wrong_calls(self, limit: int) -> list[WrongCharge]:
         """Return the calls that differ from the rate deck, the largest difference first."""
-        rows = self._db.execute(f"""SELECT start_ms, number, destination, seconds, billed_s, deck_s,
+        query = t"""SELECT start_ms, number, destination, seconds, billed_s, deck_s,
             round(charge / {UNITS_PER_CALL_UNIT})::BIGINT, price // {UNITS_PER_CALL_UNIT} FROM charged WHERE is_wrong
-            ORDER BY abs(charge - price) DESC, row LIMIT {limit}""")
-        return [WrongCharge(*row) for row in rows.fetchall()]
+            ORDER BY abs(charge - price) DESC, row LIMIT {limit}"""
+        return [WrongCharge(*row) for row in self._db.execute(render_sql(query)).fetchall()]
 
     def uncompared(self) -> tuple[int, int]:
         """Return the number and the charges of their rows that are repeated, internal or unreadable, but charged."""

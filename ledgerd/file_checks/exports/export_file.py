@@ -56,6 +56,7 @@ from ledger.errors import ConfigError, FieldError
 from ledger.texts import Text
 from ledgerd.base.tables.guesses import Alternative, Guess
 from ledgerd.base.tables.phone_numbers import EXTENSION_DIGITS_MAX
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.cdr.files.file_summary import CallDoubt, DoubtSubject, RecordNumbers
 from ledgerd.cdr.platforms.mapping.export_rows import (
     DETAILS_FIELD,
@@ -400,8 +401,8 @@ class ExportFile(PricedFiles):
 
     def fingerprint(self) -> int:
         """Return a value that is equal for two readings if they give the same calls."""
-        values = f"{', '.join(_Call._fields)}, '{self.parts.durations}'"
-        return int(self.first_row(f"SELECT sum(hash({values})) FROM export_call")[0])
+        query = render_sql(t"SELECT sum(hash({_Call._fields:name}, {self.parts.durations})) FROM export_call")
+        return int(self.first_row(query)[0])
 
     def talk_seconds(self) -> int:
         """Return the duration of all answered calls."""

@@ -6,7 +6,7 @@ from operator import add
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ledgerd.base.tables.sql import open_duckdb
+from ledgerd.base.tables.sql import open_duckdb, render_sql
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.file_checks.calls.call_file_pricing import PricedFiles, columns_of_role
 from ledgerd.file_checks.calls.comparison import Comparison
@@ -85,7 +85,7 @@ def local_timestamp_sql(milliseconds: str, zone: tzinfo) -> str:
     local = (
         local_time_sql(milliseconds, str(zone))
         if offset is None
-        else f"{milliseconds} + {round(offset.total_seconds() * 1000)}"
+        else render_sql(t"{milliseconds:sql} + {round(offset.total_seconds() * 1000)}")
     )
     return f"make_timestamp(({local}) * 1000)"
 
@@ -139,6 +139,7 @@ def _create_invoiced_view(
     if isinstance(files, Comparison):
         time = files.clocks.to_our_clock_sql(time) if side == "theirs" else time
         outcomes = f"(SELECT row_{side} AS row, coalesce(why, outcome) AS outcome FROM difference)"
+    lengths = render_sql(t"[{prefix_lengths}]")
     day = "NULL::DATE" if day_zone is None else day_sql(time, day_zone)
     files.db.execute(f"""CREATE OR REPLACE TEMP VIEW {side}_invoiced AS
         WITH call AS (
@@ -146,7 +147,7 @@ def _create_invoiced_view(
             FROM {side} WHERE answer_ms IS NOT NULL
         ),
         call_prefix AS (
-            SELECT row, left(digits, length) AS prefix FROM call, (SELECT unnest({prefix_lengths}) AS length)
+            SELECT row, left(digits, length) AS prefix FROM call, (SELECT unnest({lengths}) AS length)
         ),
         longest_prefix AS (
             SELECT row, arg_max(cell, length(prefix)) AS cell, max(prefix) AS prefix

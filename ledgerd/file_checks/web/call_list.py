@@ -7,6 +7,7 @@ from typing import IO, Final
 
 from msgspec import Struct
 
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.workbooks import escape_formula
 from ledgerd.file_checks.web.call_table import has_charges
 from ledgerd.file_checks.web.checked_files import CheckedFiles
@@ -75,9 +76,11 @@ def _select_sql(columns: dict[str, str]) -> str:
 def list_calls(checked: CheckedFiles, line: int, offset: int) -> CallPage:
     """Return a page of a line's calls: those that differ first, then in the order of time."""
     texts, numbers = _columns(checked)
-    calls = f"FROM page_call WHERE line = {line}"
-    rows = checked.files.db.execute(f"""SELECT {_select_sql(texts | numbers)} {calls}
-        ORDER BY outcome = 'matched' AND NOT is_mischarged, time, rowid LIMIT {PAGE_SIZE} OFFSET {offset}""").fetchall()
+    calls = render_sql(t"FROM page_call WHERE line = {line}")
+    rows = checked.files.db.execute(
+        render_sql(t"""SELECT {_select_sql(texts | numbers):sql} {calls:sql}
+        ORDER BY outcome = 'matched' AND NOT is_mischarged, time, rowid LIMIT {PAGE_SIZE} OFFSET {offset}""")
+    ).fetchall()
     (total,) = checked.files.first_row(f"SELECT count(*) {calls}")
     captions = [
         "Calls that differ are listed first." if "theirs" in checked.files.sides else "Your answered calls.",

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import InputError
+from ledgerd.base.tables.sql import bind_sql
 from ledgerd.rating.decks.row_places import describe_lines, find_lines
 
 if TYPE_CHECKING:
@@ -70,8 +71,8 @@ def _find_marked_code(db: DuckDBPyConnection, file: TableFile, lines: Sequence[i
     """Return a cell such as ``30(M)`` if some lines differ in their marks; otherwise an empty text."""
     if db.execute("FROM duckdb_tables() WHERE table_name = 'marked_code'").fetchone() is None:
         return ""
-    query = f"SELECT line, cell FROM marked_code WHERE path = ? AND line IN {list(lines)} ORDER BY line"
-    cells: dict[int, str] = dict(db.execute(query, [str(file.path)]).fetchall())
+    query = t"SELECT line, cell FROM marked_code WHERE path = {file.path} AND line IN [{lines:literal}] ORDER BY line"
+    cells: dict[int, str] = dict(db.execute(*bind_sql(query)).fetchall())
     return next(iter(cells.values())) if len({cells.get(line) for line in lines}) > 1 else ""
 
 

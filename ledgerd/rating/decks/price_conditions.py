@@ -196,7 +196,9 @@ def _caller_region_condition_sql(codes: tuple[str, ...], rules: CallerRules) -> 
         pattern = f"^({'|'.join(inside)})"
         return render_sql(t"CASE WHEN regexp_matches({_CALLER_DIGITS:sql}, {pattern}) THEN 'inside' ELSE 'outside' END")
 
-    earlier = " ".join(f"WHEN answer_ms < {until_ms} THEN {region_sql(old)}" for until_ms, old in rules.earlier_regions)
+    earlier = " ".join(
+        render_sql(t"WHEN answer_ms < {until_ms} THEN {region_sql(old):sql}") for until_ms, old in rules.earlier_regions
+    )
     # A number in national format is of the same country.
     return f"""CASE WHEN caller_number = -1 THEN 'inside' WHEN {_is_invalid_caller_sql(rules)} THEN 'no_number'
         {earlier} ELSE {region_sql(codes)} END"""
@@ -257,9 +259,10 @@ def _hour_condition_sql(zone: str, holidays: tuple[str, ...], peak: PeakHours) -
     local = f"make_timestamp(({local_time_sql('answer_ms', zone)}) * 1000)"
     days = [t"DATE {day}" for day in holidays]
     is_holiday = render_sql(t"OR CAST({local:sql} AS DATE) IN ({days})") if holidays else ""
-    return f"""CASE WHEN isodow({local}) NOT IN {list(peak.days)} {is_holiday} THEN 'weekend'
-        WHEN hour({local}) * 60 + minute({local}) BETWEEN {peak.start_minute} AND {peak.end_minute - 1} THEN 'day'
-        ELSE 'evening' END"""
+    return render_sql(t"""CASE WHEN isodow({local:sql}) NOT IN [{peak.days}] {is_holiday:sql} THEN 'weekend'
+        WHEN hour({local:sql}) * 60 + minute({local:sql})
+            BETWEEN {peak.start_minute} AND {peak.end_minute - 1} THEN 'day'
+        ELSE 'evening' END""")
 
 
 def local_time_sql(milliseconds: str, zone: str) -> str:

@@ -824,7 +824,7 @@ class PriceListReader:
         cases = " ".join(
             render_sql(t"WHEN {text} THEN [{values}]") for text, values in terms.items() if values != default
         )
-        return f"CASE {key} {cases} ELSE {default} END" if cases else str(default)
+        return render_sql(t"CASE {key:sql} {cases:sql} ELSE [{default}] END" if cases else t"[{default}]")
 
     def _read_terms(self, minimum: str, step: str, grace: str, unit: str) -> _Terms:
         """Return the terms in the cells of a row. Raises ValueError with a cell that cannot be read."""
@@ -859,7 +859,7 @@ class PriceListReader:
     def _condition_sql(self, price: PriceColumns) -> str:
         """Return the SQL of a price's condition, which is known from the column's name or from words in the row."""
         if price.condition or not self._has_row_conditions:
-            return f"'{price.condition}'"
+            return render_sql(t"{price.condition}")
         if "origin_prefix" in self._candidates:
             return self._origin_codes_sql()
         cases = " ".join(
@@ -943,11 +943,11 @@ class PriceListReader:
         is_blocked = validity.is_blocked_sql()
         # The date in a title matters once there is an earlier rate, in this file or in another.
         stated_ms = validity.effective_ms
-        start = f"coalesce({validity.start_sql}, {stated_ms if number or has_two_rates else 0})"
+        start = render_sql(t"coalesce({validity.start_sql:sql}, {stated_ms if number or has_two_rates else 0})")
         action = f"""CASE WHEN {validity.is_disabled_sql()} THEN 'disable' WHEN {is_closed} THEN 'close'
             WHEN {is_blocked} THEN 'block' ELSE 'rate' END"""
-        closing = f"coalesce({validity.end_sql}, {validity.start_sql}, {stated_ms})"
-        disabling = f"coalesce({validity.start_sql}, {stated_ms})"
+        closing = render_sql(t"coalesce({validity.end_sql:sql}, {validity.start_sql:sql}, {stated_ms})")
+        disabling = render_sql(t"coalesce({validity.start_sql:sql}, {stated_ms})")
         from_ms = f"CASE action WHEN 'close' THEN {closing} WHEN 'disable' THEN {disabling} ELSE {start} END"
         until_ms = f"coalesce(CASE WHEN action NOT IN ('close', 'disable') THEN {validity.end_sql} END, {FOREVER_MS})"
         if has_two_rates:

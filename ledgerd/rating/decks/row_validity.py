@@ -11,6 +11,7 @@ from ledgerd.base.runtime.clock import now_ms
 from ledgerd.base.tables.cell_lookup import NO_VALUE, lookup_sql
 from ledgerd.base.tables.column_names import split_column_name
 from ledgerd.base.tables.digit_spellings import DATES
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.time_columns import (
     DAY_FIRST,
     MONTH_FIRST,
@@ -219,7 +220,7 @@ class RowValidity:
         """Return the SQL of the time at which a row takes effect; null if it has none."""
         own = self._time_sql(self._columns["valid_from"][0]) if "valid_from" in self._columns else _NO_TIME_SQL
         if "status" in self._columns and (later := self._read_stated_date(self._stated.increase_dates, "increases")):
-            return f"coalesce({own}, CASE WHEN {self._says_sql(_INCREASED)} THEN {later} END)"
+            return render_sql(t"coalesce({own:sql}, CASE WHEN {self._says_sql(_INCREASED):sql} THEN {later} END)")
         return own
 
     @cached_property

@@ -117,7 +117,7 @@ def _add_prices(
     price, billed = charge_sql(rounding)
     if has_several_roundings:
         cases = (
-            f"WHEN places = {each.places} AND is_up = {each.is_up} THEN {charge_sql(each).price}"
+            render_sql(t"WHEN places = {each.places} AND is_up = {each.is_up} THEN {charge_sql(each).price:sql}")
             for each in price_list.rate_roundings
         )
         price = f"CASE {' '.join(cases)} END"

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import InputError
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.rating.decks.deck_choices import DeckChoices
 from ledgerd.rating.decks.deck_database import deck_database
 from ledgerd.rating.decks.price_conditions import ORIGIN_DIGITS
@@ -113,12 +114,12 @@ def _find_start(db: DuckDBPyConnection, deck: PriceList, job: DeckJob) -> int:
 def _rows(db: DuckDBPyConnection, undated_ms: int) -> Iterator[tuple[Any, ...]]:
     """Yield the table ``deck_row`` as ``write_deck_file`` takes it. undated_ms: the time of rows without one."""
     # The columns are in the order of ``StatedRow``.
-    query = f"""SELECT prefix, line, condition,
+    query = render_sql(t"""SELECT prefix, line, condition,
             CASE WHEN from_ms = 0 AND action <> 'prior' THEN {undated_ms} ELSE from_ms END AS start_ms,
             CASE WHEN action = 'close' THEN 0 WHEN until_ms < {FOREVER_MS} THEN until_ms END,
             rate, first_rate, coalesce(fee, 0), coalesce("least", 0), minimum_s, increment_s, grace_s, included_s,
             coalesce(destination, ''), action = 'prior'
-        FROM deck_row ORDER BY prefix, condition, start_ms, from_ms"""
+        FROM deck_row ORDER BY prefix, condition, start_ms, from_ms""")
     result = db.execute(query)
     while rows := result.fetchmany(_FETCHED_ROWS):
         yield from rows

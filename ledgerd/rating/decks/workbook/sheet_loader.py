@@ -9,6 +9,7 @@ import msgspec
 
 from ledger.texts import Setting, Text
 from ledgerd.base.tables.guesses import Alternative, Guess
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.base.tables.table_file import TableFile
 from ledgerd.rating.decks.codes.code_cells import are_countries
 from ledgerd.rating.decks.deck_choices import NONE, DeckChoices
@@ -83,7 +84,7 @@ class SheetLoader:
             db.execute("ALTER TABLE deck_row RENAME TO kept_row")
         loaded = load_sheet(db, table, self.part, choices=choices, dates=self.dates)
         if stated_ms := loaded.reader.validity.effective_ms:
-            db.execute(f"UPDATE deck_row SET from_ms = {stated_ms} WHERE from_ms = 0 AND action <> 'prior'")
+            db.execute(render_sql(t"UPDATE deck_row SET from_ms = {stated_ms} WHERE from_ms = 0 AND action <> 'prior'"))
         db.execute(f"DROP TABLE IF EXISTS {into}; ALTER TABLE deck_row RENAME TO {into}")
         if has_rows:
             db.execute("ALTER TABLE kept_row RENAME TO deck_row")
