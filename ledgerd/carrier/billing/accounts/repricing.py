@@ -19,6 +19,7 @@ from ledger.transaction import Transaction
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.failed_jobs import FailedJobs
 from ledgerd.base.runtime.logs import get_log
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.accounts.block_steps import STEP_RECORDS
 from ledgerd.carrier.billing.formats.account_parts import SHIFT_DAYS
 from ledgerd.carrier.billing.journal.own_journal import Move
@@ -37,8 +38,8 @@ REST_S: Final = 5.0
 """The pause after a turn during which a page or a closing waited for new calls. These read an account several times."""
 RETRY_DELAY_S: Final = 10.0
 _STATUSES_PER_REQUEST: Final = 64
-_LEGS_BY_DAY: Final = (
-    f"SELECT start_ms // {DAY_MS}, count(*) FROM book.leg WHERE partner = ? AND start_ms >= ? GROUP BY 1"
+_LEGS_BY_DAY: Final = render_sql(
+    t"SELECT start_ms // {DAY_MS}, count(*) FROM book.leg WHERE partner = ? AND start_ms >= ? GROUP BY 1"
 )
 _LEGS_BY_TRANSACTION: Final = """SELECT tx, list(index ORDER BY index), max(found_ms) FROM book.leg
     WHERE partner = ? AND start_ms >= ? AND start_ms < ? GROUP BY tx ORDER BY min(found_ms), min(id)"""

@@ -18,7 +18,7 @@ from ledger.util.time_units import DAY_MS
 from ledgerd.audit.statements.record_tree import record_id
 from ledgerd.base.runtime.limited_worker import read_within_limits
 from ledgerd.base.tables.column_names import ColumnVocabulary, find_columns, parse_column_names, split_column_name
-from ledgerd.base.tables.sql import open_duckdb
+from ledgerd.base.tables.sql import open_duckdb, render_sql
 from ledgerd.base.tables.table_file import open_table
 from ledgerd.carrier.billing.formats.account_parts import (
     CORRECTED_RECORDS_MAX,
@@ -87,7 +87,8 @@ def _read_changes(path: Path, kind: str) -> list[RecordChange]:
             raise ConfigError("durations must be in seconds", where=table.name, actual=name)
         cells = ", ".join(f"trim(coalesce(c{columns[name]}, ''))" if name in columns else "''" for name in _NAMES)
         try:
-            rows = db.execute(f"SELECT {cells} FROM {table.rows_sql()} LIMIT {RECORDS_MAX + 1}").fetchall()
+            query = t"SELECT {cells:sql} FROM {table.rows_sql():sql} LIMIT {RECORDS_MAX + 1}"
+            rows = db.execute(render_sql(query)).fetchall()
         except duckdb.Error as error:
             raise ConfigError(f"cannot read the file: {str(error).splitlines()[0]}", where=table.name) from None
     return [

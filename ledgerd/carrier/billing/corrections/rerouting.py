@@ -12,6 +12,7 @@ from ledger.errors import ConfigError
 from ledger.partner_references import secret_at
 from ledger.util.time_units import DAY_MS
 from ledgerd.base.runtime.clock import now_ms
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.carrier.billing.corrections.corrections import check_size, normalize_reason, send_changes
 from ledgerd.carrier.billing.corrections.open_reroutings import OpenRerouting, resumable
 from ledgerd.carrier.billing.corrections.reassignment import read_own_records
@@ -136,12 +137,12 @@ def _compare_records(
 
 def _sum_withdrawn(tables: DatabaseReader, found: Rerouting, span_ms: range) -> dict[str, str]:
     """Return the price of the withdrawn calls by currency."""
-    query = f"""SELECT currency, {units_sql("sum(price)")} FROM {LEGS} WHERE partner = ? AND start_ms >= ?
+    query = t"""SELECT currency, {units_sql("sum(price)"):sql} FROM {LEGS:sql} WHERE partner = ? AND start_ms >= ?
         AND start_ms < ? AND price IS NOT NULL AND place IN (SELECT unnest(string_split(?, ' ')))
         GROUP BY 1"""
     places = " ".join(call.place for call in found.withdrawn)
     with reading_errors():
-        rows = tables.fetch_rows(query, [found.partner, span_ms.start, span_ms.stop, places])
+        rows = tables.fetch_rows(render_sql(query), [found.partner, span_ms.start, span_ms.stop, places])
     return {currency: format_total(units) for currency, units in rows}
 
 

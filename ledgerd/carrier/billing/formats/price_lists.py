@@ -16,6 +16,7 @@ from msgspec import Meta
 from ledger.codec import U32, Bytes32, Count, TimeMs, Wire, encode
 from ledger.errors import ConfigError
 from ledger.state_entries import Day
+from ledgerd.base.tables.sql import render_sql
 from ledgerd.rating.decks.price_conditions import (
     CALLERS_FROM,
     ORIGIN,
@@ -154,8 +155,9 @@ def price_rows_for_terms(db: DuckDBPyConnection, where: str, *, has_conditions: 
     have a condition, a first rate or a minimum price.
     """
     more = ", coalesce(first_rate, rate), coalesce(least, 0), condition" if has_conditions else ""
-    found = db.execute(f"""SELECT prefix, from_ms, until_ms, rate, fee, minimum_s, increment_s, destination{more}
-        FROM price_list WHERE rate IS NOT NULL ORDER BY prefix, from_ms, condition""").fetchall()
+    query = t"""SELECT prefix, from_ms, until_ms, rate, fee, minimum_s, increment_s, destination{more:sql}
+        FROM price_list WHERE rate IS NOT NULL ORDER BY prefix, from_ms, condition"""
+    found = db.execute(render_sql(query)).fetchall()
     if len(found) > PRICE_ROWS_MAX:
         raise ConfigError("too many rates", where=where, expected=f"at most {PRICE_ROWS_MAX}", actual=len(found))
     for row in found:
