@@ -1,8 +1,10 @@
 """What ``./scripts/package`` puts beside the programs. The package itself is tried by ``./scripts/package --try``."""
 
+import json
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -39,21 +41,26 @@ def test_the_first_configuration_of_an_agent_is_one_with_its_examples_and_withou
     assert (config.region, config.nodes, config.listen.is_loopback) == ("GB", ("http://127.0.0.1:8080",), True)
 
 
-@pytest.mark.parametrize("name", ["preinst", "postinst", "prerm", "postrm", "allow-bbr"])
+@pytest.mark.parametrize("name", ["postinst", "prerm", "postrm", "allow-bbr"])
 def test_maintainer_scripts_have_valid_sh_syntax(name: str) -> None:
     """Debian's ``sh`` is dash; where it is another, that one judges."""
     done = subprocess.run(["sh", "-n", PACKAGING / name], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.parametrize(("action", "status"), [("install", 1), ("upgrade", 1), ("abort-upgrade", 0)])
-def test_the_package_is_refused_without_its_python(tmp_path, action, status):
-    python = tmp_path / "python"
-    command = ["sh", "-c", (PACKAGING / "preinst").read_text().replace("@PYTHON@", str(python)), "preinst", action]
-    refused = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (refused.returncode, str(python) in refused.stderr) == (status, bool(status))
-    python.touch(0o755)
-    assert subprocess.run(command, check=False).returncode == 0
+@pytest.mark.parametrize("architecture", ["amd64", "arm64"])
+def test_the_bill_of_materials_lists_the_pinned_python(tmp_path, architecture):
+    file = tmp_path / "bill.json"
+    file.write_text(json.dumps({"components": [{"name": "aiohttp"}]}))
+    subprocess.run([sys.executable, PACKAGING / "bill-of-materials", file, architecture], check=True)
+    first, *added = json.loads(file.read_text())["components"]
+    versions = {component["name"]: component["version"] for component in added}
+    assert first == {"name": "aiohttp"}
+    assert versions["python"].rpartition(".")[0] == (ROOT / ".python-version").read_text().strip()
+    assert {"openssl", "libsqlite", "zstd"} <= versions.keys()
+    assert versions.keys().isdisjoint({"ca-certificates", "tzdata"})
+    pinned = re.findall(rf"(?m)^{architecture} \S+\.conda ([0-9a-f]{{64}}) ", (PACKAGING / "python.lock").read_text())
+    assert [component["hashes"][0]["content"] for component in added] == pinned
 
 
 def test_an_upgrade_converts_the_configuration_with_the_python_of_the_package():
