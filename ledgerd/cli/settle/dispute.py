@@ -290,10 +290,10 @@ def describe_billing(dispute: Dispute, never_billed: str | None) -> Sequence[str
     if never_billed is not None and Decimal(never_billed) > 0:
         change = Decimal(amount) - Decimal(never_billed)
         verb = "bills" if change < 0 else "credits"
+        effect = f"{verb} {dispute.opened_by} {abs(change)} {dispute.currency}" if change else "has nothing to credit"
         lines.append(
             f"The agreed statement never billed {never_billed} {dispute.currency} of the difference, so "
-            f"{'if this is accepted, ' if dispute.result is None else ''}a later statement {verb} {dispute.opened_by} "
-            f"{abs(change)} {dispute.currency}."
+            f"{'if this is accepted, ' if dispute.result is None else ''}a later statement {effect}."
         )
     return lines
 

@@ -130,7 +130,9 @@ def test_a_dispute_foretells_the_next_statement(pair: Carriers, sender: str, unb
     assert never_billed(pair, dispute) == {f"{unbilled}.00"}
     assert -sum(Decimal(amount) for *_, amount in adjustments(pair)) == result - unbilled
     told = describe_billing(disputes_with(pair.alpha.client, "beta")[0], f"{unbilled}.00")
-    assert any(f"alpha {abs(result - unbilled)}.00 EUR" in line for line in told) == bool(unbilled)
+    effect = "has nothing to credit" if result == unbilled else f"bills alpha {unbilled - result}.00 EUR"
+    effects = [line.partition("a later statement ")[2] for line in told if "never billed" in line]
+    assert effects == ([f"{effect}."] if unbilled else [])
     assert any("according to beta's records" in line for line in told) == (not result)
 
 
