@@ -188,10 +188,12 @@ def import_file(
     report = state["result"]
     if state["error"] or not report["is_imported"]:
         problem = state["error"] or report["refusal"]
-        hint = f"{problem or 'It has no calls.'} Pass --timezone or --choices, or use the Import page"
+        zone_option = [] if settings.get("timezone") else ["--timezone"]
+        partner_options = [] if partner else ["--customer", "--supplier"]
+        hint = f"{problem or 'It has no calls.'} Pass {_offer_options(zone_option)}"
         for question in () if problem else report["questions"]:
             _print_question(question, settings)
-            hint = "Answer with --timezone, --customer, --supplier or --choices, or use the Import page"
+            hint = f"Answer with {_offer_options(zone_option + partner_options)}"
         raise ConfigError("the file was not imported", where=str(file), hint=hint)
     _print_outcome(file.name, report, _read_new_rows(home, report, earlier_files))
     for note in report["source"]["notes"]:
@@ -204,6 +206,12 @@ def import_file(
         print_line(f"Skipped {rows}: excluded by the filter, not a call, internal, or to a name or a short number.")
     if report["doubts"]:
         print_line("Some calls are in doubt, unless you have confirmed this source. See: ledgerctl sources list")
+
+
+def _offer_options(omitted_options: list[str]) -> str:
+    """Return the ways to change how a file is read, beginning with the options that the user has not given."""
+    options = f"{', '.join(omitted_options)} or --choices" if omitted_options else "--choices"
+    return f"{options}, or use the Import page"
 
 
 def _read_new_rows(home: Path | None, report: dict[str, Any], earlier_files: list[dict[str, Any]]) -> Counter[str]:

@@ -19,6 +19,7 @@ def test_an_answer_can_be_copied_from_the_output(tmp_path):
         words = ["sources", "import", str(path), "--timezone", "UTC", "--home", str(alpha.carrier.path)]
         refused = CliRunner().invoke(ledgerctl.app, words)
         assert "the file was not imported" in str(refused.exception)
+        assert refused.exception.hint == "Answer with --customer, --supplier or --choices, or use the Import page"
         (option,) = re.findall(r"have their own duration: (--choices .*)", refused.output)
         alpha.command("sources", "import", path, *shlex.split(option))
         until(lambda: alpha.request("GET", "/v1/chains")["calls"]["delivered"], bool)
