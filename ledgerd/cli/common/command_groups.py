@@ -21,7 +21,12 @@ from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
 from ledgerd.cli.common.exit_status import exit_status_of
 from ledgerd.cli.common.help_layout import HelpLayout
 from ledgerd.cli.common.input_protection import protect_input_files
-from ledgerd.cli.common.option_spelling import ARGUMENTS_KEY, command_line_spellings, options_as_given
+from ledgerd.cli.common.option_spelling import (
+    ARGUMENTS_KEY,
+    command_line_spellings,
+    fields_as_options,
+    options_as_given,
+)
 from ledgerd.cli.common.output import print_error
 from ledgerd.setup.carrier_location import home_path, new_home_path, node_home_path
 
@@ -34,7 +39,7 @@ class Command(HelpLayout, TyperCommand):
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command. What root creates in the directory of a daemon goes to its owner."""
-        with ExitStack() as stack:
+        with fields_as_options(self.params), ExitStack() as stack:
             for directory in _service_directories(ctx.params) if os.geteuid() == 0 else ():
                 stack.enter_context(keep_owner(directory, only_changed=True))
             return super().invoke(ctx)

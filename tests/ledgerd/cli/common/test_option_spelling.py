@@ -1,11 +1,15 @@
 """Errors name an option the way the user gave it."""
 
+import msgspec
 import pytest
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
+from ledger.texts import Command, Setting, Text
+from ledgerd.base.http.errors import problem_of
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent
+from ledgerd.remote.api_client import response_fault
 
 
 @pytest.mark.parametrize("given", ["--url", "--node", "LEDGERCTL_URL"])
@@ -33,3 +37,20 @@ def test_an_error_at_startup_names_where_the_option_was_set(origin, tmp_path, mo
 def test_an_invalid_choice_is_refused_with_the_valid_ones():
     output = CliRunner().invoke(ledgerctl.app, ["trunks", "one-sided", "maybe"]).output
     assert "'POLICY': 'maybe' is not one of 'ask', 'own'" in output
+
+
+@pytest.mark.parametrize(
+    ("hint", "shown"),
+    [
+        (Text("Use ", Setting("reference", "G 1; $x")), "Use --reference 'G 1; $x'"),
+        (Text("Use ", Setting("first_month"), " or ", Setting("unknown", "1")), "Use --from or unknown=1"),
+        (Text("Set ", Setting("currency"), Text(" or run ", Command("ls"))), "Set currency or run ls"),
+    ],
+)
+def test_a_hint_of_the_service_names_the_options_of_the_command(hint, shown, monkeypatch):
+    def refuse(*_, **__):
+        raise response_fault(400, msgspec.json.encode(problem_of(ConfigError("refused", hint=hint))), "the service")
+
+    monkeypatch.setattr("ledgerd.cli.carrier.books.post", refuse)
+    words = "books monthly-fee beta 25 --issued-by us --from 2027-01 --reference trunk"
+    assert CliRunner().invoke(ledgerctl.app, words).exception.hint == shown

@@ -113,4 +113,7 @@ def test_a_credit_note_for_a_disputed_invoice_outside_the_books_gets_a_warning(a
     (warning,) = alpha.request("POST", "/v1/books/entries", note | {"period": SECOND, "reference": "C2"})["warnings"]
     assert "accept the invoice in full: 14.00 EUR" in warning
     alpha.command("books", "accept-invoice", "gamma", SECOND, "14", "--reference", "I1")
+    second = ["books", "accept-invoice", "gamma", SECOND, "15", "--reference", "I2", "--home", str(alpha.carrier.path)]
+    refused = CliRunner().invoke(ledgerctl.app, second)
+    assert refused.exception.hint == "Use --replaces I1, or --additional if both are owed"
     assert start_page(alpha, "balance")["gamma"] == -(10 - 4) - (14 - 4)
