@@ -20,6 +20,7 @@ from ledgerd.base.schemas.records import FoundRecord
 from ledgerd.base.tables.sql import BoundSql, bind_sql, render_sql
 from ledgerd.node.api.records.columns import BLOCK_BITS, LISTED_COLUMNS, MOS_MILLI
 from ledgerd.node.api.records.filters import Filters
+from ledgerd.node.api.records.scattered_records import PLACE_SQL, Place, read_scattered
 from ledgerd.node.api.records.table.connections import Session
 from ledgerd.node.api.records.table.short_links import complete_records
 from ledgerd.node.api.records.table.snapshot import RecordFile
@@ -109,8 +110,20 @@ def read_page(session: Session, filters: Filters, *, order: Order, limit: int, p
     files = session.snapshot.between(filters.from_ms, filters.until_ms)
     keys = first_keys(session, files, filters.where(*conditions), order=order, count=limit + 1)
     token = _write_token(PageToken(query, to_height, *keys[limit - 1])) if len(keys) > limit else ""
-    records = [FoundRecord(*row) for row in read_rows(session, keys[:limit], _LISTED_SQL, order=order)]
+    records = _read_records(session, keys[:limit], order)
     return Page(complete_records(session, records) if progress.has_short_links else records, token, to_height)
+
+
+def _read_records(session: Session, keys: Sequence[tuple[int, int]], order: Order) -> list[FoundRecord]:
+    """Return the records that ``first_keys`` found. In an order by time, they share a few row groups."""
+    records = dict[int, FoundRecord]()
+    if not order.is_by_time:
+        places = [Place(*row) for row in read_rows(session, keys, PLACE_SQL, order=order)]
+        records = read_scattered(session.store, places)
+    unread = [(value, position) for value, position in keys if position not in records]
+    for (_, position), row in zip(unread, read_rows(session, unread, _LISTED_SQL, order=order), strict=True):
+        records[position] = FoundRecord(*row)
+    return [records[position] for _, position in keys]
 
 
 def first_keys(
@@ -149,16 +162,15 @@ def read_rows(session: Session, keys: Sequence[tuple[int, int]], columns: str, *
     values, positions = zip(*keys, strict=True)
     # One statement for all files, because planning it takes longer than reading a few rows.
     files = list(dict.fromkeys(session.snapshot.file_with(position >> BLOCK_BITS) for position in sorted(positions)))
-    # The ranges let DuckDB skip whole row groups.
-    found = session.rows(
-        render_sql(
-            t"SELECT position, {columns:sql} FROM {session.source(files):sql} "
-            t"WHERE position BETWEEN {min(positions)} AND {max(positions)} "
-            t"AND {order.column:sql} BETWEEN {min(values)} AND {max(values)} "
-            t"AND position IN (SELECT unnest(string_split(?, ' '))::UBIGINT)"
-        ),
-        [" ".join(map(str, positions))],
+    # Each condition lets DuckDB skip whole row groups. A list takes longer to plan than a range.
+    where = (
+        t"position BETWEEN {min(positions)} AND {max(positions)} "
+        t"AND {order.column:sql} BETWEEN {min(values)} AND {max(values)} "
+        t"AND position IN (SELECT unnest(string_split({' '.join(map(str, positions))}, ' '))::UBIGINT)"
+        if order.is_by_time
+        else t"position IN ({positions})"
     )
+    found = session.rows(render_sql(t"SELECT position, {columns:sql} FROM {session.source(files):sql} WHERE {where}"))
     rows = {position: row for position, *row in found}
     return [rows[position] for position in positions]
 
