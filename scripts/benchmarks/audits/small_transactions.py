@@ -22,12 +22,21 @@ SMALL_CARRIER_BLOCKS: Final = 365 * (10_000 + 1_440)
 """A year of 10,000 calls a day, each in a block of its own, and of a heartbeat every minute."""
 
 
-def seal_chain(directory: Path, members: tuple[str, ...], *, blocks: int, transactions: int, records: int) -> Cluster:
+def seal_chain(
+    directory: Path,
+    members: tuple[str, ...],
+    *,
+    blocks: int,
+    transactions: int,
+    records: int,
+    observers: tuple[str, ...] = (),
+) -> Cluster:
     """Return a cluster whose first node has a chain that ended a minute ago.
 
-    transactions: in each block. records: in each transaction.
+    transactions: in each block. records: in each transaction. observers: further members, which seal no blocks.
     """
-    cluster = make_cluster(directory, list(members), genesis_time_ms=(now_ms() // 1_000 - blocks - 60) * 1_000)
+    genesis_time_ms = (now_ms() // 1_000 - blocks - 60) * 1_000
+    cluster = make_cluster(directory, [*members, *observers], genesis_time_ms=genesis_time_ms, observers=observers)
     with closing(LevelStore(cluster.nodes[0].data)) as store:
         chain = PastChain(cluster, [store, *(MemoryStore() for _ in members[1:])])
         for slot in range(1, blocks + 1):

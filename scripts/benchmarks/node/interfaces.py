@@ -8,7 +8,8 @@ import os
 import statistics
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from datetime import timedelta
 from functools import partial
 from http import HTTPStatus
 from itertools import islice
@@ -25,8 +26,12 @@ from benchmarks.rigs.processes import run_python, wait_for_node
 from benchmarks.scale import scaled, sized
 from ledgerd.client.record_encoding import RECORDS_PATH, encode_records
 from ledgerd.node.api.openapi import ROUTES
+from ledgerd.setup.cluster import Cluster
 
 MEMBER: Final = "solo"
+PARTNER: Final = "partner"
+"""A member without a running node or records. The probe ``pairs`` has calls that both have recorded."""
+LEVEL: Final = "good-calls"
 RECORDS_PER_TRANSACTION: Final = 5
 TRANSACTIONS_PER_BLOCK: Final = 100
 BLOCKS: Final = {"small": 2, "large": sized(2_000, 3)}
@@ -53,7 +58,7 @@ NEEDS_MORE: Final = (
     "/v1/levels/why",
     "/v1/energy/pops",
 )
-"""These need an archive file, a number, a level or sites, which these chains lack."""
+"""These need an archive file, a number or sites, which these chains lack, or a level, which is adopted last."""
 SEARCHES: Final = ("limit=1000", "order=worst", "order=oldest", "sip=604", "mos_below=1.2&talk_above=600")
 
 Row = tuple[str, Callable[[], object]]
@@ -75,6 +80,7 @@ def _measure(directory: Path, size: str, blocks: int) -> list[Figure]:
         blocks=blocks,
         transactions=TRANSACTIONS_PER_BLOCK,
         records=RECORDS_PER_TRANSACTION,
+        observers=(PARTNER,),
     )
     count = blocks * TRANSACTIONS_PER_BLOCK * RECORDS_PER_TRANSACTION
     node = LocalNode(cluster.nodes[0], ["--log-level", "warning"])
@@ -85,15 +91,19 @@ def _measure(directory: Path, size: str, blocks: int) -> list[Figure]:
         wait_for_node(node, lambda: node.client.get("/v1/records?limit=1")["to_height"] >= blocks)
         with ledgerd.Client(genesis=cluster.genesis_file) as client:
             (call,) = client.records(limit=1)
+            _run_ledgerctl(directory, f"trunks add {PARTNER} 203.0.113.0/24 {_access_options()}")
             rows = [
                 *_routes(client, call),
                 *_methods(client, call),
                 *_commands(directory, call, str(cluster.genesis_file)),
             ]
-            figures = [Figure(_key(size, name), f"{name}, {size}", _time_ms(work), "ms") for name, work in rows]
+            figures = _time_rows(rows, size)
             follow_ms = _time_ms(lambda: sum(1 for _ in islice(client.follow_records(), count)))
             records = [client.record(call.tx_id, call.index)["record"]] * ROWS
             encode_ms = _time_ms(lambda: list(encode_records(records, RECORDS_PATH)))
+            # Last, because the node counts all records for a new level.
+            _adopt_level(directory, cluster, node)
+            figures += _time_rows(_level_rows(directory, client, call), size)
     finally:
         stop_all([node])
     return [
@@ -101,6 +111,10 @@ def _measure(directory: Path, size: str, blocks: int) -> list[Figure]:
         Figure(_key(size, "follow per s"), f"follow_records, {size}", 1e3 * count / follow_ms, "/s"),
         Figure(_key(size, "encode us"), f"Client.submit's own time for a record, {size}", 1e3 * encode_ms / ROWS, "us"),
     ]
+
+
+def _time_rows(rows: Iterable[Row], size: str) -> list[Figure]:
+    return [Figure(_key(size, name), f"{name}, {size}", _time_ms(work), "ms") for name, work in rows]
 
 
 def _key(size: str, name: str) -> str:
@@ -134,7 +148,8 @@ def _routes(client: ledgerd.Client, call: ledgerd.FoundRecord) -> Iterator[Row]:
     for route in ROUTES:
         if route.method == "GET" and not route.template.startswith(NOT_TIMED + NEEDS_MORE):
             query = {each.name: values[each.name] for each in route.query_parameters if each.is_required}
-            path = f"{route.template.format(**values)}?{urlencode(query)}"
+            member = {"member_id": PARTNER} if route.template.startswith("/v1/pairs/") else {}
+            path = f"{route.template.format(**values | member)}?{urlencode(query)}"
             yield f"GET {route.template}", partial(_download, client, path)
     for query_text in SEARCHES:
         yield f"GET /v1/records?{query_text}", partial(client.get, f"/v1/records?{query_text}")
@@ -157,6 +172,9 @@ def _methods(client: ledgerd.Client, call: ledgerd.FoundRecord) -> Iterator[Row]
     yield "Client.record", partial(client.record, call.tx_id, call.index)
     yield "Client.receipt", partial(client.receipt, call.tx_id, call.index)
     yield "Client.find", partial(client.find, number="+442071838750")
+    yield "Client.pairs", client.pairs
+    yield "Client.paired_calls", partial(client.paired_calls, PARTNER, call.setup.date())
+    yield "Client.record_pairs", partial(client.record_pairs, call.tx_id, call.index)
     yield "Client.events, the first", lambda: next(client.events(after=0))
     yield "Client.is_ready", client.is_ready
 
@@ -177,8 +195,13 @@ def _commands(directory: Path, call: ledgerd.FoundRecord, genesis: str) -> Itera
         "show record": f"show record {place}",
         "receipt": f"receipt {place} --out receipt.json --force",
         "export": "export calls.parquet --force",
+        "export --private": "export own.parquet --private --force",
         "chain-export": "chain-export chain.export --force",
         "rule try": "rule try mos>4.9",
+        "energy report": f"energy report {month} {_access_options()}",
+        "trunks list": f"trunks list {_access_options()}",
+        "pairs": "pairs",
+        "pairs --day": f"pairs {PARTNER} --day {call.setup:%Y-%m-%d}",
     }
     verify = {
         "receipt": "receipt receipt.json",
@@ -187,7 +210,34 @@ def _commands(directory: Path, call: ledgerd.FoundRecord, genesis: str) -> Itera
         "rule": f"rule {url} mos>4.9 --month {month}",
     }
     for name, words in ledgerctl.items():
-        yield f"ledgerctl {name}", partial(run_python, ["-m", "ledgerd.cli.ledgerctl", *words.split()], directory)
+        yield f"ledgerctl {name}", partial(_run_ledgerctl, directory, words)
     for name, words in verify.items():
         arguments = ["-m", "ledgerd.cli.verify.verify", *words.split(), "--genesis", genesis]
         yield f"ledger-verify {name}", partial(run_python, arguments, directory)
+
+
+def _access_options() -> str:
+    """Return the options that lead to the node, for commands that otherwise use a carrier's directory."""
+    return f"--url {os.environ['LEDGERCTL_URL']} --token-file net/{MEMBER}/token"
+
+
+def _run_ledgerctl(directory: Path, words: str) -> None:
+    run_python(["-m", "ledgerd.cli.ledgerctl", *words.split()], directory)
+
+
+def _adopt_level(directory: Path, cluster: Cluster, node: LocalNode) -> None:
+    """Have both members approve a level, and wait until the node has counted its calls."""
+    own_key, partners_key = (place.home.relative_to(directory) / "govern.pem" for place in cluster.nodes)
+    _run_ledgerctl(directory, f"level propose {LEVEL} mos<3.6 --max 2% --after-days 0 --governance-key {own_key}")
+    (decision,) = node.client.get("/v1/proposals")["decisions"]
+    _run_ledgerctl(directory, f"approve {decision['decision_id']} --governance-key {partners_key}")
+    wait_for_node(node, lambda: bool(node.client.get("/v1/governance")["levels"]))
+    wait_for_node(node, lambda: not node.client.get("/v1/levels")["is_counting"])
+
+
+def _level_rows(directory: Path, client: ledgerd.Client, call: ledgerd.FoundRecord) -> Iterator[Row]:
+    """The vault has none of these calls. The probe ``level_why`` also decrypts them."""
+    first_day = call.setup.date() - timedelta(1)
+    yield "Client.level_causes", partial(client.level_causes, LEVEL, from_=first_day)
+    yield "ledgerctl level why", partial(_run_ledgerctl, directory, f"level why {LEVEL} --from {first_day}")
+    yield "ledgerctl level list", partial(_run_ledgerctl, directory, "level list")
