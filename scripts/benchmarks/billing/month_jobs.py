@@ -22,6 +22,8 @@ JOBS_MS: Final = END_MS + CLOSING_DELAY_MS + 3 * HOUR_MS
 """After the last block of any recording."""
 DEFERRED_S: Final = scaled(70, 0)
 """The alarms, the sums and the checkpoint follow a job after a pause, in which the service would pass for quiet."""
+CACHED_S: Final = scaled(130, 0)
+"""The service empties its database caches up to two minutes after their last use, which may be deferred work."""
 
 
 class MonthJobs:
@@ -54,6 +56,8 @@ class MonthJobs:
             self._check_accounts(self._truth.recorded)
             yield "deck", service.measure(self._backdate_deck)
             self._check_accounts(self._truth.repriced)
+            # Otherwise the preview's peak is that of the deck's caches in some runs, and its own in others.
+            time.sleep(CACHED_S)
             yield "preview", service.measure(self._preview)
             yield "closing", service.measure(self._close, is_settled=False)
             yield "afterwards", service.measure(self._wait_for_deferred_work, is_settled=False)
