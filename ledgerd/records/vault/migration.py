@@ -1,6 +1,6 @@
 """Converts a vault of an older format to the present one.
 
-Format 7 only loses two index tables, in one commit. The records and keys of formats 7 to 9 stay as they are.
+Format 7 only loses two index tables, in one commit. The records and keys of formats 7 to 10 stay as they are.
 
 Formats before 7 identify callers and callees by hashes with a key derived from the member's secret, so anyone who has
 the secret can test a number. Overwriting them is not enough, because SQLite leaves copies of moved rows in its pages.
@@ -100,7 +100,7 @@ def delete_old_key_indexes(directory: Path) -> None:
 
 
 def migrate_in_place(db: sqlite3.Connection) -> None:
-    """Convert a database of format 7, 8 or 9, in an open transaction. ``drop_renamed_tables`` then frees the space."""
+    """Convert a database of format 7 or later, in an open transaction. ``drop_renamed_tables`` then frees the space."""
     rename_tables(db, _OBSOLETE_TABLES)
     db.execute(f"PRAGMA user_version = {FORMAT_VERSION}")
 

@@ -11,6 +11,8 @@ Formats:
     8: index files beside the database replace the tables ``key_recent`` and ``key_bucket`` and the ``.places`` files.
     9: new records use ``seeded_fields``, ``shared_bodies`` and the table ``tx``; new key files have shorter lines.
     10: new records are in the tables of ``segment_tables``. The rows of ``record`` stay, see ``old_rows``.
+    11: needs no conversion. Release 1.9 would reject or miscount the documents of Asterisk and of sensitive calls, here
+        and in the spool. Every node and agent opens its vault before it reads the spool, so this number covers both.
 
 ``migration`` converts older formats to the present one.
 
@@ -22,9 +24,9 @@ from typing import Final
 
 from ledgerd.records.vault.old_tables import party_index
 
-FORMAT_VERSION: Final = 10
+FORMAT_VERSION: Final = 11
 """Version of the database's tables. Other versions are refused, except for CONVERTIBLE_VERSIONS."""
-CONVERTIBLE_VERSIONS: Final = (2, 3, 4, 5, 6, 7, 8, 9)
+CONVERTIBLE_VERSIONS: Final = (2, 3, 4, 5, 6, 7, 8, 9, 10)
 """Versions that are converted when a vault is opened."""
 KEY_NAMES_SINCE: Final = 7
 """The first version whose database has no keyed hashes of callers and callees."""

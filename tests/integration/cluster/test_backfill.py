@@ -68,6 +68,8 @@ def test_a_node_backfills_from_release_1_6_which_then_joins_from_it_and_uses_its
     verify = [program / ".venv/bin/python", "-P", program / ".venv/bin/ledger-verify", "chain", beta.place.data]
     done = subprocess.run([*verify, "--genesis", cluster.genesis_file], env={}, capture_output=True, check=True)
     assert f"{len(tx_ids) * RECORDS} records".encode() in done.stdout
+    # That release reads the store, but not the vault, which has no calls here.
+    shutil.rmtree(beta.place.data / "vault")
     start(beta, earlier, initial_sync="blocks")
     wait_until("the earlier release serves that store", lambda: has_history(beta, tx_ids))
 

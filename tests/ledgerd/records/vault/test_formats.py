@@ -24,7 +24,7 @@ RINGER, RUNG = b"r" * 16, b"e" * 16
 CALLEE = "sip:anna.example@host.test"
 
 VERSIONS = [version for version in schema.CONVERTIBLE_VERSIONS if version < 9]
-"""Those with a fixture. A vault of format 9 is written by its release, in ``old_rows``."""
+"""Those with a fixture. Vaults of later formats are written by their releases, as in ``old_rows``."""
 olds = pytest.mark.parametrize("version", VERSIONS)
 
 
@@ -254,7 +254,7 @@ def test_migration_is_reported_and_announced_in_advance_if_long(tmp_path, versio
     monkeypatch.setattr(migration, "NOTIFY_RECORDS_MIN", 100)
     told: list[str] = []
     Vault(vault_of(tmp_path / "few", version, more=10), SECRET, told.append).close()
-    converted = f"vault converted from format {version} to 10: earlier releases cannot open it any more"
+    converted = f"vault converted from format {version} to 11: earlier releases cannot open it any more"
     assert told == [converted]
     folder = vault_of(tmp_path / "many", version, more=100)
     Vault(folder, SECRET, told.append).close()

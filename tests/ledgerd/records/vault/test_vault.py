@@ -142,9 +142,9 @@ def test_open_vault_cannot_be_opened_a_second_time(tmp_path, vault):
 
 
 def test_another_format_is_refused(tmp_path, vault):
-    vault._db.execute("PRAGMA user_version = 11")
+    vault._db.execute("PRAGMA user_version = 12")
     vault.close()
-    with pytest.raises(StoreVersion, match="expected 10, found 11"):
+    with pytest.raises(StoreVersion, match="expected 11, found 12"):
         Vault(tmp_path / "vault", SECRET)
 
 

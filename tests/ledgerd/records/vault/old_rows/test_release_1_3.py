@@ -67,7 +67,7 @@ def test_the_rows_are_read_without_being_converted(written, tmp_path):
         parts = list(map(vault.private_part, KEYS))
         stored = vault._db.execute("SELECT rest_body <> x'' FROM record ORDER BY number").fetchall()
         assert list(vault.routes_of(KEYS).values()) == ROUTES
-    assert notices == ["vault converted from format 9 to 10: earlier releases cannot open it any more"]
+    assert notices == ["vault converted from format 9 to 11: earlier releases cannot open it any more"]
     assert [is_stored for (is_stored,) in stored] == [1, 0, 1, 0, 1, 1, 1, 0, 1, 0]
     assert [[field.value for field in part.fields] for part in parts] == list(map(values_of, CALLS))
     assert list(map(party_commitment, parts)) == written[1]
