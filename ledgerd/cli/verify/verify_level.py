@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from ledger.errors import ConfigError, EncodingError, InvalidProof
-from ledger.genesis import Genesis
+from ledger.genesis import Genesis, chain_id_of
 from ledger.state_entries import WrittenRule
 from ledger.util.time_units import DAY_MS
 from ledgerd.audit.chain.source import ChainSource
@@ -35,6 +35,7 @@ from ledgerd.governance.service_level import level_of, levels_in
 def find_written_rules(source: ChainSource, genesis: Genesis, to_height: int | None) -> list[WrittenRule]:
     """Return the rules of every decision in order, unverified."""
     rules: list[WrittenRule] = []
+    source.open(chain_id_of(genesis))
     for block in source.blocks():
         if to_height is not None and block.height > to_height:
             break

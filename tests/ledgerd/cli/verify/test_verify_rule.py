@@ -11,6 +11,8 @@ from ledger.codec import encode
 from ledger.genesis import chain_id_of, genesis_to_json
 from ledger.state.decision import Decision
 from ledger.state_entries import RuleEffect, WrittenRule
+from ledger.storage.leveldb import LevelStore
+from ledger.storage.store import MemoryStore
 from ledger.transaction import Kind, make_transaction
 from ledgerd.audit.chain.export import export_chain
 from ledgerd.base.schemas.governance import MonthlyShare
@@ -39,10 +41,12 @@ def _member(chain: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
 
 @pytest.fixture(scope="module")
 def chain(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An export next to its genesis file. Calls whose number is a multiple of 3 have a MOS."""
+    """An export next to its genesis file and a node's directory. Calls whose number is a multiple of 3 have a MOS."""
     genesis = make_genesis(version=3)
     genesis = replace(genesis, parameters=replace(genesis.parameters, record_window_ms=35 * 86_400_000))
-    cluster = Cluster(genesis)
+    path = tmp_path_factory.mktemp("chain") / "chain.export"
+    store = LevelStore(path.with_name("data"))
+    cluster = Cluster(genesis, [store, *(MemoryStore() for _ in genesis.members[1:])])
     cluster.step()
 
     def submit(member: str, calls: list[int], end_ms: int, *, is_answered: bool = True) -> None:
@@ -73,8 +77,8 @@ def chain(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for _ in range(4):
         cluster.step()
     assert cluster.peers[0].engine.final.chain.state.written == [rule]
-    path = tmp_path_factory.mktemp("chain") / "chain.export"
-    path.write_bytes(b"".join(export_chain(cluster.peers[0].store, genesis)))
+    path.write_bytes(b"".join(export_chain(store, genesis)))
+    store.close()
     path.with_name("genesis.json").write_bytes(genesis_to_json(genesis))
     return path
 
@@ -90,6 +94,11 @@ def test_shares_leave_out_duplicates_and_unanswered_calls(run: Run, chain: Path)
     ]
     assert [example.split("/")[1] for example in shares[0]["examples"]] == ["0", "1", "3"]
     assert (status, out.splitlines()[-1].startswith("OK: 4 of 11 answered calls match")) == (0, True)
+
+
+def test_adopted_rule_is_found_by_name_in_a_data_directory(run: Run, chain: Path) -> None:
+    status, out, err = run("rule", chain.with_name("data"), "no-mos", "--genesis", chain.with_name("genesis.json"))
+    assert (status, "OK: 4 of 11 answered calls match" in out) == (0, True), err
 
 
 @pytest.mark.parametrize(
