@@ -146,6 +146,7 @@ class RuleChangeSupport:
         self._chain = chain
         self._supported_rules = supported_rules
         self._pending = pending
+        self._votes = votes
         self._reported: dict[bytes, frozenset[bytes]] = {}
         """The ids of the decisions that other nodes support, by node key."""
         self._decisions: dict[bytes, Decision] = {}
@@ -179,9 +180,12 @@ class RuleChangeSupport:
         keys = {key_id for key_id, supported in self._reported.items() if decision_id in supported}
         return keys | set(self._chain.ids_of_own_keys) if self.supports(decision) else keys
 
-    def has_quorum_for(self, decision: Decision) -> bool:
-        """Return whether a quorum of every set that must sign the next block supports a decision."""
-        keys = self.supporters(decision)
+    def has_quorum_for(self, decision: Decision, followers: Iterable[bytes] = ()) -> bool:
+        """Return whether a quorum of every set that must sign the next block supports a decision.
+
+        followers: keys that have shown their support without a report.
+        """
+        keys = self.supporters(decision).union(followers)
         return self._chain.is_quorum(keys | self._chain.head.voting_keys_of_owners(keys))
 
     def may_put_into_force(self, decision: Decision) -> bool:
@@ -238,10 +242,15 @@ class RuleChangeSupport:
 
     def _last_block_supported_by_quorum(self, tip: BlockNode) -> BlockNode:
         best = tip
+        # A node whose head has the change no longer reports it, and may never have: reports are sent with a delay.
+        followers: set[bytes] = set()
         for here in tip.branch():
+            followers |= self._votes.voters(here.link)
+            if here.block is not None:
+                followers.add(here.block.sealed.header.producer_key_id)
             decision = self._decisions.get(here.block_id)
             if decision is None or here.parent is None or tip.justified_height >= here.height:
                 continue
-            if not self.has_quorum_for(decision):
+            if not self.has_quorum_for(decision, followers):
                 best = here.parent
         return best

@@ -100,13 +100,33 @@ def test_switch_block_is_not_the_head_until_a_quorum_supports_it() -> None:
     observer = chain.observer
     assert observer.receive_block(switch, now_ms=time_of(1)) is MessageVerdict.ACCEPT
     assert observer.head.height == 0
-    for able in range(2):
+    sealer = chain.owner_of(1)
+    second, third, _ = (number for number in range(4) if number != sealer)
+    for able in (sealer, second):
         observer.set_supported_decisions(producer_key(able).key_id, [chain.decision_id])
         assert observer.head.height == 0
-    observer.set_supported_decisions(producer_key(2).key_id, [chain.decision_id])
+    observer.set_supported_decisions(producer_key(third).key_id, [chain.decision_id])
     assert observer.head.block_id == block_id_of(switch.sealed.header)
-    observer.set_supported_decisions(producer_key(2).key_id, [])
+    observer.set_supported_decisions(producer_key(third).key_id, [])
     assert observer.head.height == 0
+
+
+def test_sealing_or_voting_for_a_switch_block_counts_as_support() -> None:
+    """A node that follows the block no longer reports the decision, and may never have. One producer is down."""
+    chain = Chain()
+    chain.decide()
+    switch = switch_of(chain, 1)
+    voter, reporter, _ = (number for number in range(4) if number != chain.owner_of(1))
+    for able in (voter, reporter):
+        chain.engines[voter].set_supported_decisions(producer_key(able).key_id, [chain.decision_id])
+    (vote,) = votes_for(chain, switch, range(voter, voter + 1))
+
+    observer = chain.observer
+    observer.set_supported_decisions(producer_key(reporter).key_id, [chain.decision_id])
+    observer.receive_block(switch, now_ms=time_of(1))
+    assert observer.head.height == 0
+    observer.receive_vote(vote, now_ms=time_of(1))
+    assert observer.head.block_id == block_id_of(switch.sealed.header)
 
 
 def test_block_with_an_unusable_transaction_is_rejected_as_invalid(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -201,7 +201,7 @@ def test_ejecting_an_honest_producer_is_detected(monkeypatch: pytest.MonkeyPatch
 
 
 def test_rule_change_without_quorum_support_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(RuleChangeSupport, "has_quorum_for", lambda _self, _decision: True)
+    monkeypatch.setattr(RuleChangeSupport, "has_quorum_for", lambda *_: True)
     assert "voters support" in first_violation(ALL_FAULTS, rule_change=True)
 
 

@@ -45,7 +45,7 @@ class ByzantineNode(SimNode):
         super().start()
         if self.engine is not None and Attack.EARLY_CHANGE in self.lies:
             for name in ("has_quorum_for", "may_put_into_force"):
-                vars(self.engine.rule_changes)[name] = lambda _decision: True
+                vars(self.engine.rule_changes)[name] = lambda *_: True
 
     def announce(self, message: Block | Vote) -> None:
         """Send a vote or block that this node has made. Some blocks are used for one of the attacks in ``lies``."""
