@@ -5,7 +5,9 @@ from itertools import permutations
 
 import pytest
 from demos.demo.forgery import forge_record
+from msgspec.structs import asdict
 
+from ledger.cdr import LinkedRecord
 from ledger.codec import decode, encode
 from ledger.state.governance_payloads import Approval
 from ledger.storage.leveldb import LevelStore
@@ -48,3 +50,16 @@ def test_only_the_answered_call_is_forged_in_any_order_of_transactions(tmp_path,
         "answered": [encode(UNANSWERED), encode(LONGER)],
     }
     assert message.startswith(f"record {ids['answered'].hex()[:16]}.../1 ")
+
+
+def test_a_record_with_a_link_is_forged_too(tmp_path):
+    def linked(record):
+        return LinkedRecord(**asdict(record) | {"version": 2, "link": bytes(40)})
+
+    with closing(LevelStore(tmp_path / "data")) as store:
+        store.write(WriteBatch(bodies=[(bytes(32), encode(sign_records([linked(ANSWERED)])))]))
+
+    forge_record(tmp_path / "data")
+
+    with closing(LevelStore(tmp_path / "data")) as store:
+        assert decode(store.body(bytes(32)), Transaction).items == [encode(linked(LONGER))]

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from ledger.cdr import CallRecord
+from ledger.cdr import read_record
 from ledger.codec import decode, encode
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import KeySpace, WriteBatch, space_range
@@ -34,7 +34,7 @@ def _forged(body: bytes) -> tuple[bytes, int] | None:
     if transaction.envelope.kind is not Kind.RECORDS:
         return None
     for index, item in enumerate(transaction.items):
-        record = decode(item, CallRecord)
+        record = read_record(item)
         if record.answer_ms:
             longer = encode(msgspec.structs.replace(record, answer_ms=record.answer_ms - 60_000))
             items = [*transaction.items]
