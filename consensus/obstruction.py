@@ -1,14 +1,16 @@
-"""Passes over the blocks of producers that keep anything from becoming final while votes are slow.
+"""Passes over the blocks of producers that hold finality up while votes are slow.
 
-A voter has one vote at each height. If a producer does not wait for certificates, its blocks use up the heights at
-which a block with its parent's certificate could have got the votes. The other nodes then treat it as if it were down.
+A voter has one vote at each height. A producer wastes a height if it does not wait for its parent's certificate, or if
+its block reaches some voters just before a rival does. Nodes measure rounds separately, so they cannot agree on which
+block was out of turn. But they all see whose blocks were in *conflict*. Producers that keep to the turns have none with
+each other, so the producer at fault is in all of them. The other nodes then treat it as if it were down.
 
-This is policy: declining to vote is always safe. It does not start at the first block without a certificate, because
-honest producers seal those too, and because a producer that uses all its slots often speeds the chain up.
+This is policy: declining to vote or to seal is always safe.
 
 Source: docs/spec/consensus.md, "When votes are slow".
 """
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from itertools import pairwise
 from typing import NamedTuple
@@ -16,55 +18,68 @@ from typing import NamedTuple
 from consensus.epochs import producer_at
 from consensus.known_chain import KnownChain
 from consensus.tree import BlockNode, choose_head
+from consensus.vote_delay import VoteDelay
 from consensus.votes import VotePool, faults_tolerated, makes_final
 
-OBSTRUCTING_BLOCKS = 4
-"""A producer obstructs once it has sealed this many blocks without their parents' certificates, and none is final."""
-ACTIVE_HEIGHTS = 2 * OBSTRUCTING_BLOCKS
+CONFLICTS_MIN = 4
+"""A producer is passed over once it is in this many conflicts. Honest ones have a few while they adapt to a delay."""
+MEMORY_HEIGHTS = 200
+"""A conflict counts for this many blocks, so a producer gains little by pausing until it is forgotten."""
+ACTIVE_HEIGHTS = 8
 """A voter is active if it has voted at most this far below the head. V2 may have barred it from the blocks since."""
 
 
-class _Streak(NamedTuple):
-    """How many blocks a producer has sealed without their parents' certificates, and when that is forgotten."""
+class _Conflict(NamedTuple):
+    """A wasted height, and the keys of the one or two producers of which at least one is at fault."""
 
-    blocks: int
-    end_slot: int
+    height: int
+    producers: frozenset[bytes]
 
 
 class Obstruction:
-    """Finds the producers that obstruct finality, and chooses a head without their blocks."""
+    """Finds the producers that obstruct finality, and chooses a head without their blocks.
 
-    def __init__(self, chain: KnownChain, votes: VotePool, own_key_ids: Collection[bytes]) -> None:
+    Attributes:
+        producers: The keys of the producers that are passed over. This node's own may be among them.
+    """
+
+    def __init__(self, chain: KnownChain, votes: VotePool, vote_delay: VoteDelay) -> None:
+        self.producers: set[bytes] = set()
         self._chain = chain
         self._votes = votes
-        self._own_key_ids = own_key_ids
-        self._streaks: dict[bytes, _Streak] = {}
+        self._vote_delay = vote_delay
+        self._conflicts: set[_Conflict] = set()
 
-    @property
-    def producers(self) -> set[bytes]:
-        """The keys of the producers that obstruct."""
-        suspects = {key_id for key_id, streak in self._streaks.items() if streak.blocks >= OBSTRUCTING_BLOCKS - 1}
-        # If there are more than f, the others are no quorum. Those that are one block short count, to see this in time.
-        if len(suspects) > faults_tolerated(len(self._chain.head.schedule.order)):
-            return set()
-        return {key_id for key_id in suspects if self._streaks[key_id].blocks >= OBSTRUCTING_BLOCKS}
-
-    def note_block(self, node: BlockNode, *, stride: int) -> None:
-        """Note a received block. ``stride`` is that of ``VoteDelay``."""
-        if stride == 1:
-            self._streaks.clear()
+    def note_block(self, node: BlockNode) -> None:
+        """Note a block that is about to enter the tree."""
+        parent = node.parent
+        assert parent is not None
+        if self._vote_delay.round_ms <= self._chain.genesis.parameters.slot_ms:
+            self._conflicts.clear()
+            self.producers = set()
             return
-        self._streaks = {key_id: streak for key_id, streak in self._streaks.items() if node.slot <= streak.end_slot}
 
-        key_id = _producer_of(node)
-        if not makes_final(node.link) and key_id not in self._own_key_ids:
-            blocks = self._streaks[key_id].blocks if key_id in self._streaks else 0
-            # A producer that uses all its slots seals another such block within this time.
-            self._streaks[key_id] = _Streak(blocks + 1, node.slot + 2 * (len(node.schedule.order) + stride))
+        for other in self._blocks_in_conflict(node, parent):
+            self._conflicts.add(_Conflict(node.height, frozenset({_producer_of(node), _producer_of(other)})))
+        # A conflict has done no harm if a block at its height has made its parent final all the same.
+        if makes_final(parent.link) and makes_final(node.link):
+            self._conflicts = {conflict for conflict in self._conflicts if conflict.height != parent.height}
 
-    def note_final(self) -> None:
-        """Note that a block has become final. That clears all but the producers whose blocks were passed over."""
-        self._streaks = {key_id: self._streaks[key_id] for key_id in self.producers}
+        head_height = self._chain.head.height
+        self._conflicts = {conflict for conflict in self._conflicts if conflict.height >= head_height - MEMORY_HEIGHTS}
+        # Those at the head's height may still turn out harmless.
+        settled = [conflict for conflict in self._conflicts if conflict.height < head_height]
+        self.producers = _find_culprits(settled, faults_tolerated(len(node.schedule.order)))
+
+    def _blocks_in_conflict(self, node: BlockNode, parent: BlockNode) -> list[BlockNode]:
+        """Return the block's siblings, and its parent if the block lacks that certificate without a reason."""
+        # Until producers leave slots empty, honest ones also seal without a certificate that is late.
+        if makes_final(node.link) or self._vote_delay.stride == 1:
+            return parent.children
+        # A parent may never get a certificate if a rival takes votes. Otherwise the block is early, or the parent late.
+        rivals = [other for other in self._chain.tree.nodes.values() if other.height == parent.height]
+        has_excuse = any(rival is not parent and _producer_of(rival) not in self.producers for rival in rivals)
+        return parent.children if has_excuse else [*parent.children, parent]
 
     def choose_head(self, tips: Sequence[BlockNode]) -> BlockNode:
         """Return the best block whose branch has no block of an obstructing producer that a quorum can still avoid."""
@@ -93,6 +108,23 @@ class Obstruction:
             if all(voting_set.is_quorum(free_voters) for voting_set in head.next_voting):
                 return voted_heights[key_id]
         return head.height
+
+
+def _find_culprits(conflicts: Collection[_Conflict], faulty: int) -> set[bytes]:
+    """Return the producer with the most conflicts, then the one with the most of the rest: ``faulty`` at most.
+
+    If two have conflicts only with each other, all nodes choose the same one. It may be the honest one, which then
+    stops sealing, so the other must stop or turn against a third.
+    """
+    culprits: set[bytes] = set()
+    for _ in range(faulty):
+        unexplained = [conflict for conflict in conflicts if culprits.isdisjoint(conflict.producers)]
+        counts = Counter(key_id for conflict in unexplained for key_id in conflict.producers)
+        most, key_id = max(((count, key_id) for key_id, count in counts.items()), default=(0, b""))
+        if most < CONFLICTS_MIN:
+            break
+        culprits.add(key_id)
+    return culprits
 
 
 def _last_block_before(producers: Collection[bytes], tip: BlockNode, from_height: int) -> BlockNode:

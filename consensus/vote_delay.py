@@ -67,7 +67,12 @@ class VoteDelay:
     @property
     def is_slow(self) -> bool:
         """Whether slots are left empty, and the latest round gives no sign that this is about to end."""
-        return self.stride > 1 and self._latest_ms > self._slot_ms
+        return self.stride > 1 and self.was_latest_slow
+
+    @property
+    def was_latest_slow(self) -> bool:
+        """Whether the latest round, of any producer, took longer than a slot."""
+        return self._latest_ms > self._slot_ms
 
     def add_votes(self, target: BlockNode, key_ids: Iterable[bytes], *, now_ms: int) -> None:
         """Record that these keys have voted for ``target``."""

@@ -142,6 +142,7 @@ CI_TESTS = (
     "tests/integration/carrier/upgrades/from_1_3/test_spool_and_counts.py",
     "tests/integration/carrier/upgrades/from_1_4/test_held_and_listed_calls.py",
     "tests/integration/carrier/upgrades/test_upgrades.py::test_a_backup_is_restored",
+    "tests/simulation/test_obstruction.py::test_producers_that_split_the_votes_are_treated_as_down[contest_every_block-4-1500]",
 )
 """The system tests of continuous integration, as files or tests. Keep them within 25 minutes of CPU time in all."""
 ADDED_TESTS = {

@@ -2,6 +2,7 @@
 
 import itertools
 from collections import Counter
+from random import Random
 
 from msgspec.structs import replace
 
@@ -18,6 +19,9 @@ from p2p.messages import Transactions
 
 NARROW_KBIT_PER_S = 1_000
 WARM_SLOTS = 4
+LONG_EPOCH_SLOTS = 36_000
+LEARNING_S = 40
+"""Time for producers to measure slow votes, or to notice an absent producer."""
 
 
 class FixedPacer(Pacer):
@@ -101,3 +105,34 @@ class Cluster:
     def waits_ms(self, numbers):
         """Return the sorted times from submission to finality at these nodes. Fails if a transaction is not final."""
         return sorted(self.final_ms[key] - at_ms for key, at_ms in self.submitted_ms.items() if key[0] in numbers)
+
+
+def make_cluster(producers=4, way_ms=50, *, jitter_percent=10, **plan_changes):
+    """Return a cluster whose nodes have all started to vote, and whose messages take ``way_ms`` from now on."""
+    cluster = Cluster(producers, one_way_ms=(20, 20), **{"epoch_slots": LONG_EPOCH_SLOTS} | plan_changes)
+    set_delay(cluster, way_ms, jitter_percent)
+    return cluster
+
+
+def set_delay(cluster, way_ms, jitter_percent=10):
+    spread_ms = way_ms * jitter_percent // 100
+    cluster.network.faults = NetworkFaults(way_ms - spread_ms, way_ms + spread_ms)
+
+
+def measure(cluster, numbers, *, seconds=60, gap_ms=1_000, learning_s=LEARNING_S):
+    """Submit calls at random moments to these nodes; return their sorted times to finality. All must become final.
+
+    The calls of the first ``learning_s`` seconds do not count.
+    """
+    random = Random(1)
+    after_ms = 0
+    while (after_ms := after_ms + 1 + int(random.expovariate(1 / gap_ms))) < 1_000 * (learning_s + seconds):
+        cluster.clock.call_later(after_ms, cluster.submit, random.choice(numbers))
+    cluster.run(learning_s)
+    cluster.submitted_ms.clear()
+    cluster.run(seconds)
+    for _ in range(60):
+        if cluster.submitted_ms.keys() <= cluster.final_ms.keys():
+            break
+        cluster.run(1)
+    return cluster.waits_ms(numbers)

@@ -7,47 +7,9 @@ from statistics import fmean
 import pytest
 
 from consensus import engine as engine_module
-from consensus.tree import choose_head
-from consensus.votes import quorum_of
 from ledger.block import Block, Vote
-from ledgerd.node.simulator.network import NetworkFaults
 from ledgerd.node.simulator.sim_chain import GENESIS_MS, SLOT_MS
-from tests.simulation.kit import Cluster, FixedPacer
-
-LONG_EPOCH_SLOTS = 36_000
-LEARNING_S = 40
-"""Time for producers to measure slow votes, or to notice an absent producer."""
-
-
-def make_cluster(producers=4, way_ms=50, *, jitter_percent=10, **plan_changes):
-    """Return a cluster whose nodes have all started to vote, and whose messages take ``way_ms`` from now on."""
-    cluster = Cluster(producers, one_way_ms=(20, 20), **{"epoch_slots": LONG_EPOCH_SLOTS} | plan_changes)
-    set_delay(cluster, way_ms, jitter_percent)
-    return cluster
-
-
-def set_delay(cluster, way_ms, jitter_percent=10):
-    spread_ms = way_ms * jitter_percent // 100
-    cluster.network.faults = NetworkFaults(way_ms - spread_ms, way_ms + spread_ms)
-
-
-def measure(cluster, numbers, *, seconds=60, gap_ms=1_000, learning_s=LEARNING_S):
-    """Submit calls at random moments to these nodes; return their sorted times to finality. All must become final.
-
-    The calls of the first ``learning_s`` seconds do not count.
-    """
-    random = Random(1)
-    after_ms = 0
-    while (after_ms := after_ms + 1 + int(random.expovariate(1 / gap_ms))) < 1_000 * (learning_s + seconds):
-        cluster.clock.call_later(after_ms, cluster.submit, random.choice(numbers))
-    cluster.run(learning_s)
-    cluster.submitted_ms.clear()
-    cluster.run(seconds)
-    for _ in range(60):
-        if cluster.submitted_ms.keys() <= cluster.final_ms.keys():
-            break
-        cluster.run(1)
-    return cluster.waits_ms(numbers)
+from tests.simulation.kit import FixedPacer, make_cluster, measure, set_delay
 
 
 def percentile(waits_ms, percent):
@@ -313,70 +275,3 @@ def test_backdated_blocks_on_an_idle_chain_do_not_make_votes_seem_slow():
         cluster.run(12)
     assert cluster.nodes[0].engine.head.height == height + 4
     assert {honest.engine.pacer.vote_delay.stride for honest in cluster.nodes[:3]} == {1}
-
-
-# -- a producer that does not wait for slow votes --------------------------------------------------------------------
-
-
-def run_release_1_9(node):
-    node.engine.pacer.__class__ = FixedPacer
-    node.engine.obstruction.choose_head = choose_head
-
-
-def omit_certificates(node):
-    run_release_1_9(node)
-    seal = node.engine._seal
-
-    def seal_without_certificate(*arguments):
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(engine_module, "certificate_to_carry", lambda *_: None)
-            return seal(*arguments)
-
-    node.engine._seal = seal_without_certificate
-
-
-def mean_wait_ms(behave, producers, way_ms):
-    """Return the mean time to finality if f producers behave like this."""
-    cluster = make_cluster(producers, way_ms)
-    honest = quorum_of(producers)
-    for node in cluster.nodes[honest:]:
-        behave(node)
-    return fmean(measure(cluster, range(honest), seconds=70, gap_ms=2_500))
-
-
-@pytest.mark.parametrize(
-    ("behave", "producers", "way_ms"),
-    [
-        (run_release_1_9, 4, 2_200),
-        (omit_certificates, 4, 1_200),
-        (omit_certificates, 4, 1_800),
-        (omit_certificates, 7, 1_450),
-    ],
-)
-def test_producers_that_obstruct_finality_are_treated_as_down(behave, producers, way_ms):
-    """If the others followed their blocks, nothing would become final at these delays."""
-    silent_ms = mean_wait_ms(lambda node: node.stop(), producers, way_ms)
-    assert mean_wait_ms(behave, producers, way_ms) <= 1.2 * silent_ms
-
-
-@pytest.mark.parametrize("way_ms", [700, 1_500])
-def test_producer_of_release_1_9_is_followed_while_the_chain_finalises(way_ms):
-    cluster = make_cluster(way_ms=way_ms)
-    run_release_1_9(cluster.nodes[3])
-    measure(cluster, range(3), seconds=30, gap_ms=2_500)
-    assert not any(node.engine.obstruction.producers for node in cluster.nodes[:3])
-
-
-def test_obstructing_producer_is_followed_again_once_a_quorum_needs_it():
-    """It has voted far up its own branch. No round ends, and none is measured as fast, until the others follow it."""
-    cluster = make_cluster(way_ms=2_200)
-    run_release_1_9(cluster.nodes[3])
-    measure(cluster, range(3), seconds=20, gap_ms=2_500)
-    assert cluster.nodes[0].engine.obstruction.producers == {cluster.nodes[3].key.key_id}
-
-    cluster.nodes[2].stop()
-    cluster.submit_live_calls(range(2), 30)
-    cluster.run(30)
-    set_delay(cluster, 50)
-    assert measure(cluster, range(2), seconds=20, learning_s=100)[-1] <= 4 * SLOT_MS
-    assert not cluster.nodes[0].engine.obstruction.producers
