@@ -11,7 +11,7 @@ from ledgerd.cli.common.options import LOCAL_URL, read_token
 from ledgerd.cli.common.plain_node import open_plain_node
 from ledgerd.client.submission import TIMEOUT_S
 from ledgerd.remote import Client
-from ledgerd.setup.carrier_location import home_path, is_initialised
+from ledgerd.setup.carrier_location import home_path, is_in_use, is_initialised
 
 NodeUrl = Annotated[
     str, typer.Option("--url", "--node", help="Address of a standalone node's API. [default: that of your node]")
@@ -23,11 +23,12 @@ def find_node(home: Path | None, url: str, token_file: str, *, timeout_s: float 
     if not url and is_initialised(home_path(home)):
         return None
     token = read_token(os.environ.get("LEDGERCTL_TOKEN", ""), token_file)
-    url = url or ("" if home else next(iter(os.environ.get("LEDGERCTL_URL", "").split()), ""))
+    is_home_named = home is not None and is_in_use(home)
+    url = url or ("" if is_home_named else next(iter(os.environ.get("LEDGERCTL_URL", "").split()), ""))
     if url:
         node = open_node_directory(home)
         is_own = node is not None and url.rstrip("/") in node.local_urls and not token_file
         return Client(url, node.read_token() if node and is_own else token, timeout_s=timeout_s)
     if (node := open_plain_node(home)) is not None:
         return Client(node.api_url, token if token_file else node.read_token(), timeout_s=timeout_s)
-    return Client(LOCAL_URL, token, timeout_s=timeout_s) if token and not home else None
+    return Client(LOCAL_URL, token, timeout_s=timeout_s) if token and not is_home_named else None

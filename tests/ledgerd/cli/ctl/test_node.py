@@ -178,6 +178,13 @@ def test_default_directory_counts_only_after_init_and_behind_a_carrier(ctl, home
     assert carrier_location.find_node_home() is None
 
 
+def test_trunks_of_the_node_at_ledgerctl_url_are_meant_if_the_directory_is_ignored(ctl, monkeypatch):
+    monkeypatch.setenv("LEDGERD_HOME", "/dev/null")
+    monkeypatch.setenv("LEDGERCTL_URL", "http://127.0.0.1:1")
+    monkeypatch.setenv("LEDGERCTL_TOKEN", "token")
+    assert "http://127.0.0.1:1" in ctl.refusal("trunks", "add", "beta", "203.0.113.0/24")
+
+
 def test_init_after_a_purge_presents_no_new_governance_key(ctl, home):
     init(ctl, home)
     confirmed = "--home", home, "--chain-id", found(ctl, "alpha")
