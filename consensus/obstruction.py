@@ -49,18 +49,19 @@ class Obstruction:
         self._votes = votes
         self._vote_delay = vote_delay
         self._conflicts: set[_Conflict] = set()
+        self._outage_slot = -1
 
     def note_block(self, node: BlockNode) -> None:
         """Note a block that is about to enter the tree."""
         parent = node.parent
         assert parent is not None
         if self._vote_delay.round_ms <= self._chain.genesis.parameters.slot_ms:
-            self._conflicts.clear()
-            self.producers = set()
+            self._forget()
             return
 
         for other in self._blocks_in_conflict(node, parent):
-            self._conflicts.add(_Conflict(node.height, frozenset({_producer_of(node), _producer_of(other)})))
+            if min(node.slot, other.slot) > self._outage_slot:
+                self._conflicts.add(_Conflict(node.height, frozenset({_producer_of(node), _producer_of(other)})))
         # A conflict has done no harm if a block at its height has made its parent final all the same.
         if makes_final(parent.link) and makes_final(node.link):
             self._conflicts = {conflict for conflict in self._conflicts if conflict.height != parent.height}
@@ -71,15 +72,41 @@ class Obstruction:
         settled = [conflict for conflict in self._conflicts if conflict.height < head_height]
         self.producers = _find_culprits(settled, faults_tolerated(len(node.schedule.order)))
 
+    def note_outage(self, slot: int) -> None:
+        """Note that no quorum is connected in ``slot``. That explains any conflict of the blocks sealed until then."""
+        self._outage_slot = slot
+        self._forget()
+
+    def _forget(self) -> None:
+        self._conflicts.clear()
+        self.producers = set()
+
     def _blocks_in_conflict(self, node: BlockNode, parent: BlockNode) -> list[BlockNode]:
-        """Return the block's siblings, and its parent if the block lacks that certificate without a reason."""
+        """Return the block's rivals, and its parent if the block lacks that certificate without a reason."""
+        # Such a block takes no votes. Many arrive when a partition ends.
+        if node.height < self._chain.head.height:
+            return []
+        rivals = self._blocks_at(node.height)
         # Until producers leave slots empty, honest ones also seal without a certificate that is late.
         if makes_final(node.link) or self._vote_delay.stride == 1:
-            return parent.children
+            return rivals
         # A parent may never get a certificate if a rival takes votes. Otherwise the block is early, or the parent late.
-        rivals = [other for other in self._chain.tree.nodes.values() if other.height == parent.height]
-        has_excuse = any(rival is not parent and _producer_of(rival) not in self.producers for rival in rivals)
-        return parent.children if has_excuse else [*parent.children, parent]
+        others = [other for other in self._blocks_at(parent.height) if other is not parent]
+        has_excuse = any(_producer_of(other) not in self.producers for other in others)
+        return rivals if has_excuse else [*rivals, parent]
+
+    def _blocks_at(self, height: int) -> list[BlockNode]:
+        return [node for node in self._chain.tree.nodes.values() if node.height == height]
+
+    def should_abstain(self, key_id: bytes, slot: int) -> bool:
+        """Return whether this node should leave ``slot`` empty, because the others would pass over its block.
+
+        That would also spend its vote at that height. But they may disagree, or abstain too, so it waits only for
+        as many turns as there are producers.
+        """
+        head = self._chain.head
+        is_others_turn = slot - head.slot <= len(head.schedule.order) * self._vote_delay.stride
+        return key_id in self.producers and self._vote_delay.was_latest_slow and is_others_turn
 
     def choose_head(self, tips: Sequence[BlockNode]) -> BlockNode:
         """Return the best block whose branch has no block of an obstructing producer that a quorum can still avoid."""

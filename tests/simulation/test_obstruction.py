@@ -78,6 +78,31 @@ def test_obstructing_producer_is_followed_again_once_a_quorum_needs_it():
     assert not cluster.nodes[0].engine.obstruction.producers
 
 
+@pytest.mark.parametrize("seed", range(6))
+def test_partitions_leave_no_honest_producer_passed_over(seed):
+    """Without a quorum, each side seals blocks that lack certificates."""
+    random = Random(seed)
+    producers = random.choice([4, 7])
+    cluster = make_cluster(producers, 1_500)
+    measure(cluster, range(producers), seconds=10, gap_ms=4_000)
+    for _ in range(4):
+        cluster.submit(random.randrange(producers))
+        cluster.network.groups = {number: random.randrange(3) for number in range(producers)}
+        cluster.run(random.randint(20, 80))
+        cluster.network.groups = {}
+        assert measure(cluster, range(producers), seconds=10, gap_ms=2_000, learning_s=0)[-1] <= 45 * SLOT_MS
+    assert not any(node.engine.obstruction.producers for node in cluster.nodes)
+
+
+def test_chain_goes_on_if_every_producer_takes_itself_for_the_culprit():
+    cluster = make_cluster(way_ms=1_500)
+    measure(cluster, range(4), seconds=10, gap_ms=4_000)
+    for node in cluster.nodes:
+        node.engine.obstruction.note_block = lambda _block: None
+        node.engine.obstruction.producers = {node.key.key_id}
+    assert measure(cluster, range(4), seconds=20, gap_ms=4_000, learning_s=0)[-1] <= 70 * SLOT_MS
+
+
 # -- producers that split the votes ----------------------------------------------------------------------------------
 
 
