@@ -33,5 +33,5 @@ def _findings_of_node(node: NodeAnswers) -> Iterator[DoctorFinding]:
         if not partner.advice:
             counts = partner.counts
             others = counts.differing + counts.only_ours + counts.only_theirs
-            what = f"{counts.paired:,} calls with {partner.member_id} agree since yesterday, and {others:,} do not"
+            what = f"calls with {partner.member_id} since yesterday: {counts.paired:,} alike, {others:,} not"
             yield good("pairs", node.name, what)
