@@ -19,6 +19,7 @@ import msgspec
 from ledger.util.time_units import HOUR_MS
 from ledgerd.base.http.errors import Overloaded, TooManyRequests
 from ledgerd.base.runtime.clock import now_ms, steady_ms
+from ledgerd.call_verification.announcements import ID_BYTES
 from ledgerd.call_verification.arrived_calls import FIRST_FAILURE, make_call_end
 from ledgerd.call_verification.messages import CallAnnouncement, CallArrival, CallDecision, CallEnd, PlacedCall, Verdict
 from ledgerd.call_verification.sent_calls import ANSWERED_CALL_TTL_MS
@@ -101,6 +102,11 @@ def _call_end_key(announcement_id: bytes, is_caller: bool) -> bytes:
     return announcement_id + b"caller" if is_caller else announcement_id
 
 
+def _split_call_end_key(key: bytes) -> tuple[bytes, bool]:
+    """Return the arguments from which ``_call_end_key`` has made a key."""
+    return key[:ID_BYTES], len(key) > ID_BYTES
+
+
 class _Subscription:
     """One stream of events for the user of a number."""
 
@@ -146,8 +152,8 @@ class UserSubscriptions:
         self._by_number: dict[str, list[_Subscription]] = {}
         self._calls: TTLCache[UserCall] = TTLCache(CALLS_MAX)
         """Ends of calls, by ``_call_end_key``."""
-        self._latest_calls: TTLCache[deque[tuple[bytes, bool]]] = TTLCache(CALLS_MAX)
-        """By number: the id of each call, and whether the user is its caller."""
+        self._latest_calls: TTLCache[tuple[bytes, ...]] = TTLCache(CALLS_MAX)
+        """By number: the ``_call_end_key`` of each call. The garbage collector ignores a tuple of bytes."""
         self._interrupted: TTLCache[_Subscription] = TTLCache(SUBSCRIPTIONS_MAX)
         """By number: the stream of states that has ended last, within ``RESUME_MS``."""
         self._unclaimed_ends: TTLCache[CallEnd] = TTLCache(CALLS_MAX)
@@ -195,7 +201,7 @@ class UserSubscriptions:
         self._calls.expire(steady_ms())
         return [
             self._state(announcement_id, is_caller, call)
-            for announcement_id, is_caller in self._latest_calls.get(digits.encode()) or ()
+            for announcement_id, is_caller in map(_split_call_end_key, self._latest_calls.get(digits.encode()) or ())
             if (call := self.find_call(announcement_id, is_caller)) is not None and call.public_key == public_key
         ]
 
@@ -368,10 +374,10 @@ class UserSubscriptions:
 
     def _add_call(self, announcement_id: bytes, is_caller: bool, call: UserCall) -> None:
         time_ms = steady_ms()
-        self._calls.put(_call_end_key(announcement_id, is_caller), call, time_ms + ANSWERED_CALL_TTL_MS)
+        key = _call_end_key(announcement_id, is_caller)
+        self._calls.put(key, call, time_ms + ANSWERED_CALL_TTL_MS)
         self._latest_calls.expire(time_ms)
-        latest = self._latest_calls.get(call.number.encode()) or deque(maxlen=SNAPSHOT_CALLS_MAX)
-        latest.append((announcement_id, is_caller))
+        latest = (*(self._latest_calls.get(call.number.encode()) or ()), key)[-SNAPSHOT_CALLS_MAX:]
         self._latest_calls.put(call.number.encode(), latest, time_ms + ANSWERED_CALL_TTL_MS)
 
     def on_call_placed(self, message: PlacedCall) -> bool:
