@@ -218,7 +218,7 @@ async def test_new_results_appear_without_a_reload(page: Page, settled: Settled,
     faults.clear()
 
 
-@pytest.mark.parametrize("width", [320, 640, 1011])
+@pytest.mark.parametrize("width", [320, 640, 1011, 1071, 1151, 1261])
 async def test_settlement_view_fits_narrow_viewports(
     page: Page, settled: Settled, width: int, faults: list[str]
 ) -> None:

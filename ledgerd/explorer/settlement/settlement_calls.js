@@ -12,8 +12,8 @@ const ORDERS = [["", "Latest"], ["largest", "Largest"]];
 const DOWNLOAD_PAGE_CALLS = 2_000;
 
 /** Columns of the table: title, class, and the name of the order by them. */
-const COLUMNS = [["Start, UTC", "", "start"], ["Partner", "", "partner"], ["Reason", "", "reason"], ["Direction", "", "direction"],
-  ["Destination", "", "destination"], ["Yours", "n", "ours"], ["Theirs", "n", "theirs"], ["Difference", "n", "difference"]];
+const COLUMNS = [["Start, UTC", "", "start"], ["Partner", "", "partner"], ["Reason", "long", "reason"], ["Direction", "", "direction"],
+  ["Destination", "long", "destination"], ["Yours", "n", "ours"], ["Theirs", "n", "theirs"], ["Difference", "n", "difference"]];
 
 /** Return the link to a call's page, by either of its records. */
 const recordPosition = (call) => call?.record_ours ?? call?.record_theirs ?? "";
