@@ -114,6 +114,8 @@ async def settle_and_pay(analyst, ours, theirs):
     await page.get_by_role("link", name="Due date and payments").click()
     await page.get_by_label("Payment days").fill("1")
     await analyst.press("Save the terms")
+    await page.get_by_label(re.compile("^Statement ")).check()
+    await analyst.press("Change the selected due dates")
     await analyst.sees("overdue")
     await analyst.press("Record a payment")
     await page.get_by_label("Amount").fill("7.0001")

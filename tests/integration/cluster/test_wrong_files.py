@@ -64,6 +64,8 @@ def test_the_doctor_names_another_genesis_and_a_copy(tmp_path):
             assert "firewall" not in wait_for_problem(node.url, "the genesis differs")
         terminal.interrupt_last()
 
+        # As if only the keys had been copied to another machine.
+        alpha.place.config.with_name("node.has-data").unlink()
         copy = "--data copy --api 127.0.0.1:1 --listen 127.0.0.1:2"
         terminal.start(f"exec ledgerd --config $ALPHA {copy}", "ready")
         assert "firewall" not in wait_for_problem(beta.url, "a second node uses the node key of alpha")

@@ -12,6 +12,7 @@ balances that it printed. A minute costs 1.00, and beta charges for all calls.
 
 import json
 import lzma
+import re
 from base64 import b64decode
 from itertools import count
 from pathlib import Path
@@ -86,7 +87,8 @@ def test_an_upgraded_and_a_rebuilt_database_continue_the_account(pair: Carriers,
         document = balance_document(mail.statements[bytes.fromhex(review(pair, pair.beta, period).digest)].statement)
         assert {name: document[name] for name in printed} == printed
     ((text, charged_by, amount),) = adjustments(pair)
-    assert (text[-14:], charged_by, amount) == ("for 2027-01-29", "beta", "-10.00")
+    assert re.fullmatch(r"Dispute \w+ for 2027-01-29, refunding what was billed after dispute \w+", text)
+    assert (charged_by, amount) == ("beta", "-10.00")
 
     assert agree(pair, pair.beta, "2027-01-30") == "alpha pays beta 2.00 EUR."
     with pytest.raises(Obstructed, match=r"own records by 30\.00 EUR"):

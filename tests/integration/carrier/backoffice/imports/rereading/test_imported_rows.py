@@ -1,5 +1,7 @@
 """An export is billed once, however it is read, and its trunks are proposed from its own columns."""
 
+import re
+
 import pytest
 from harness.warm_start import run_program
 from typer.testing import CliRunner
@@ -75,6 +77,9 @@ def test_rows_that_are_connected_in_another_time_zone_count_once(alpha, tmp_path
     connect(alpha, file, "UTC")
     assert wait_for_seconds(alpha, 100) == 100
     (alpha.inbox / "calls.csv").write_text(write({9: 100, 8: 200}, trunk="out"))
+    # ``connect`` refuses a second watch of a preset that has the same calls, and advises this.
+    config = alpha.carrier.agent_config
+    config.write_text(re.sub(r"\[watch\.avaya-ip-office\][^[]*", "", config.read_text()))
     connect(alpha, alpha.inbox, "Asia/Tokyo")
     assert wait_for_seconds(alpha, 300) == 300
     assert alpha.outcomes()["duplicates"] == (1, 100)
