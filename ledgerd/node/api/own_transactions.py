@@ -26,6 +26,7 @@ from ledgerd.base.runtime.tasks import cancel_tasks
 from ledgerd.node.api import views
 from ledgerd.node.api.agent_link import AgentLink
 from ledgerd.node.api.backend import Backend
+from ledgerd.node.api.settlement_api import names_chain_transaction
 
 API_PREFIX: Final = "/v1/"
 """Health checks, metrics and the files of pages are outside it, and never wait for a write."""
@@ -125,7 +126,7 @@ def read_own_writes(own: OwnTransactions) -> Middleware:
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         if request.method in SAFE_METHODS and request.path.startswith(API_PREFIX):
             await own.wait_for_writes()
-            if "tx_id" in request.match_info:
+            if names_chain_transaction(request):
                 await own.restore(views.parse_hex(request.match_info["tx_id"], 32, "tx_id"))
         return await handler(request)
 

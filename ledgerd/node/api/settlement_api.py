@@ -4,6 +4,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from aiohttp import web
+
 from ledgerd.base.http.routes import Route
 
 SETTLEMENT_PATH: Final = "/v1/settlement"
@@ -17,3 +19,8 @@ class SettlementApi:
 
     routes: Sequence[Route] = ()
     schema_name: Callable[[type], str] = lambda kind: kind.__name__
+
+
+def names_chain_transaction(request: web.Request) -> bool:
+    """Return whether a path has a ``tx_id``, except on the settlement's routes, which make their own checks."""
+    return "tx_id" in request.match_info and not request.path.startswith(SETTLEMENT_PATH)

@@ -9,6 +9,7 @@ from ledgerd.base.http.errors import Forbidden
 from ledgerd.base.http.reading import reading_middleware
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.query_parameters import reject_unknown_parameters
+from ledgerd.node.api.settlement_api import names_chain_transaction
 from ledgerd.node.api.views import parse_hex
 
 
@@ -24,7 +25,7 @@ def require_token_for_reading(app: web.Application) -> web.Application:
 async def _refuse_records_of_others(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Keep a token that may only submit CDRs to the transactions of this node's member."""
     context = request.app[CONTEXT]
-    roles = context.tokens.roles_of(request) if "tx_id" in request.match_info else None
+    roles = context.tokens.roles_of(request) if names_chain_transaction(request) else None
     # With the role transactions, an agent may submit for any member.
     if roles is not None and "cdr" in roles and roles.isdisjoint({"read", "transactions"}):
         raw = context.node.store.body(parse_hex(request.match_info["tx_id"], 32, "tx_id"))
