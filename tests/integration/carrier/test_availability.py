@@ -219,17 +219,21 @@ def test_with_a_standby_of_1_2_0_losing_either_machine_costs_no_call_and_no_numb
         assert survivor.service.chain("beta")["dead_letters"] == 0
         records = survivor.service.get(f"{API}/records?carrier=alpha&limit=1000")["records"]
         assert len(records) == len(calls)
-        numbers = [read_callee(survivor, record) for record in records]
-        assert sorted(numbers) == [f"+3314268{call.seconds:04d}" for call in calls]
-        counted = {(record["tx_id"], record["index"]) for record in records}
-        assert {find_record(survivor, number) for number in numbers} == counted
+        numbers = [f"+3314268{call.seconds:04d}" for call in calls]
+        found = {find_record(survivor, number): number for number in numbers}
+        assert found.keys() == {(record["tx_id"], record["index"]) for record in records}
+        # A record of the lost machine commits to other salts, so it is not shown with the survivor's fields.
+        shown = {place: callee for place in found if (callee := read_callee(survivor, *place))}
+        assert shown.items() <= found.items()
+        assert {*numbers[20:40], *numbers[80:]} <= set(shown.values())
         balance = agree_on_balance(survivor, beta, [DAY])
         assert cents_from_alpha(balance["payments"]) == owed_by_alpha(calls)
         assert beta.service.get("/chains/alpha/v1/evidence")["evidence"] == []
 
 
-def read_callee(party, record):
-    return party.service.get(f"{API}/records/{record['tx_id']}/{record['index']}")["private"]["callee"]["value"]
+def read_callee(party, tx_id, index):
+    private = party.service.get(f"{API}/records/{tx_id}/{index}")["private"]
+    return private and private["callee"]["value"]
 
 
 def find_record(party, number):
