@@ -42,7 +42,8 @@ def test_a_call_for_help_is_first_in_the_next_block(busy: tuple[Feeder, LocalNod
     # The call is compared with the block before its own.
     wait_until("there is a block", lambda: get(node, "/v1/blocks/1") is not None)
     answer = post(node, "/v1/ingest/kamailio", cdr(1, end_ms=wall_ms() - 60_000, to="urn:service:sos"))
-    answered_ms = wall_ms()
+    head = get(node, "/v1/head")
+    assert head is not None
 
     def height_of(tx_id: str) -> int | None:
         found = get(node, f"/v1/transactions/{tx_id}")
@@ -53,11 +54,10 @@ def test_a_call_for_help_is_first_in_the_next_block(busy: tuple[Feeder, LocalNod
     assert height_of(last) is None, "no records wait: the call would be in the next block anyway"
     wait_until("the call is in a block", lambda: height_of(answer["tx_id"]) is not None)
     height = height_of(answer["tx_id"]) or 0
-    before, block = (get(node, f"/v1/blocks/{one}") for one in (height - 1, height))
-    assert before is not None
+    block = get(node, f"/v1/blocks/{height}")
     assert block is not None
-    # The slot of the block before had begun when the call came.
-    assert before["time_ms"] <= answered_ms
+    # Heights are compared, because an early block is dated after the moment at which it was sealed.
+    assert height <= head["head"]["height"] + 1
     assert block["transactions"][0]["tx_id"] == answer["tx_id"]
     assert len(block["transactions"]) == 3
     height_of_last = height_of(last)
