@@ -149,8 +149,9 @@ class OpenSips:
 
     def documents(self) -> list[bytes]:
         """Return the lines that are in the file and in what rotation has made of it, the oldest first."""
+        # One name with this prefix may be the link to the dialog store.
         places = sorted(self.cdrs.parent.glob(f"{self.cdrs.name}*"), reverse=True)
-        return [line for place in places for line in place.read_bytes().splitlines()]
+        return [line for place in places if not place.is_symlink() for line in place.read_bytes().splitlines()]
 
     def call_ids(self) -> list[str]:
         """Return whose CDRs are there."""
