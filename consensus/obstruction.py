@@ -2,8 +2,8 @@
 
 A voter has one vote at each height. A producer wastes a height if it does not wait for its parent's certificate, or if
 its block reaches some voters just before a rival does. Nodes measure rounds separately, so they cannot agree on which
-block was out of turn. But they all see whose blocks were in *conflict*. Producers that keep to the turns have none with
-each other, so the producer at fault is in all of them. The other nodes then treat it as if it were down.
+block was out of turn. But they all see whose blocks were in *conflict*. Producers that keep to the turns have few with
+each other, so the producer at fault is in most of them. The other nodes then treat it as if it were down.
 
 This is policy: declining to vote or to seal is always safe.
 
@@ -30,7 +30,7 @@ ACTIVE_HEIGHTS = 8
 
 
 class _Conflict(NamedTuple):
-    """A wasted height, and the keys of the one or two producers of which at least one is at fault."""
+    """A wasted height, and the keys of the one or two producers whose blocks were involved."""
 
     height: int
     producers: frozenset[bytes]
