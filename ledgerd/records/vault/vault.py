@@ -313,6 +313,19 @@ class Vault:
             values = self._lookup.values_of(rows)
             return {row.record_key: (row.routes, values[row.record_key]) for row in rows if row.record_key in values}
 
+    def values_at(self, positions: Sequence[RecordPosition]) -> list[dict[str, bytes] | None]:
+        """Return the remaining private fields of the record at each position, or None if the vault lacks them.
+
+        A duplicate has its original's key, but may be of another CDR, so the key alone does not identify a record.
+        """
+        with self._lock, self._converted_errors():
+            rows = self._lookup.locate(self._files.numbers.find([position.record_key for position in positions]))
+            values = self._lookup.values_of(rows)
+        known = {
+            row.record_key: RecordPosition(row.record_key, row.tx_id, row.tx_index or 0) for row in rows if row.tx_id
+        }
+        return [values.get(each.record_key) if known.get(each.record_key, each) == each else None for each in positions]
+
     def find_complete(self, records: Sequence[tuple[int, bytes]]) -> set[bytes]:
         """Decrypt records, given by number and key; return the keys of those that have all their private fields."""
         with self._lock, self._converted_errors():

@@ -3,19 +3,21 @@
 Source: docs/settle/records.md, "Take records out".
 """
 
-from collections.abc import Mapping, Sequence
-from functools import lru_cache, partial
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from itertools import groupby
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 import msgspec
 from aiohttp import web
 
-from ledger.cdr import read_record, record_key_of
+from ledger.cdr import record_keys_of_calls
 from ledger.commitment import PRIVATE_FIELDS
 from ledger.errors import FieldError
 from ledgerd.base.http.errors import NotConfigured
 from ledgerd.base.http.request_bodies import read_body
-from ledgerd.base.schemas.records import OWN_FIELDS_RECORDS_MAX, OwnFields, OwnFieldsList, OwnFieldsRequest
+from ledgerd.base.schemas.records import OWN_FIELDS_RECORDS_MAX, OwnFields, OwnFieldsList, OwnFieldsRequest, RecordPlace
 from ledgerd.cdr.platforms.leg_direction import INCOMING
 from ledgerd.cdr.trunks.assigned import Trunk, trunks_of_cdr
 from ledgerd.cdr.trunks.declarations import ADDRESS_FIELD
@@ -24,8 +26,9 @@ from ledgerd.node.api import views
 from ledgerd.node.api.backend import Backend
 from ledgerd.node.api.context import CONTEXT
 from ledgerd.node.api.vault_reader import VaultReader
+from ledgerd.node.core.monitoring.lean_records import decode_record
 from ledgerd.records.sensitive_calls import is_reduced
-from ledgerd.records.vault.vault import Vault
+from ledgerd.records.vault.vault import RecordPosition, Vault
 
 BODY_BYTES_MAX: Final = 100 * OWN_FIELDS_RECORDS_MAX
 TX_ID_BYTES: Final = 32
@@ -84,26 +87,25 @@ async def post_own_fields(request: web.Request) -> OwnFieldsList:
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
     node = request.app[CONTEXT].node
-    positions = [(views.parse_hex(record.tx_id, TX_ID_BYTES, "tx_id"), record.index) for record in wanted.records]
-    return OwnFieldsList(node.member_id or "", await vault_reader.run(partial(_read_fields, node, positions)))
+    fields = await vault_reader.run(partial(_read_fields, node, wanted.records))
+    return OwnFieldsList(node.member_id or "", fields)
 
 
-def _read_fields(node: Backend, positions: Sequence[tuple[bytes, int]], vault: Vault) -> list[OwnFields]:
-    transaction_of = lru_cache(maxsize=1)(lambda tx_id: views.find_transaction(node, tx_id)[1])
-    keys = []
-    for tx_id, index in positions:
-        transaction = transaction_of(tx_id)
-        record = read_record(views.encoded_record(transaction, index))
-        keys.append(record_key_of(transaction.envelope.member_id, record))
-    rows = vault.find(keys)
-    values = vault.routes_and_values(keys)
-    records = []
-    for key, position in zip(keys, positions, strict=True):
-        # A duplicate has the same key, but may be of another CDR, which another node has stored.
-        row = rows.get(key)
-        is_stored = key in values and row is not None and (row.tx_id is None or (row.tx_id, row.index) == position)
-        records.append(_own_fields(values[key][1]) if is_stored else OwnFields("not stored"))
-    return records
+def _read_fields(node: Backend, places: Sequence[RecordPlace], vault: Vault) -> list[OwnFields]:
+    stored = vault.values_at(list(_find_positions(node, places)))
+    return [OwnFields("not stored") if fields is None else _own_fields(fields) for fields in stored]
+
+
+def _find_positions(node: Backend, places: Sequence[RecordPlace]) -> Iterator[RecordPosition]:
+    """Yield each place with its record's key. Raises NotFound."""
+    for tx_hex, of_transaction in groupby(places, key=attrgetter("tx_id")):
+        tx_id = views.parse_hex(tx_hex, TX_ID_BYTES, "tx_id")
+        _, transaction = views.find_transaction(node, tx_id)
+        indexes = [place.index for place in of_transaction]
+        records = [decode_record(views.encoded_record(transaction, index)) for index in indexes]
+        calls = [(record.call_commitment, record.leg) for record in records]
+        for key, index in zip(record_keys_of_calls(transaction.envelope.member_id, calls), indexes, strict=True):
+            yield RecordPosition(key, tx_id, index)
 
 
 def _own_fields(fields: Mapping[str, bytes]) -> OwnFields:

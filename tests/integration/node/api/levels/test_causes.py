@@ -14,10 +14,12 @@ import pytest
 from typer.testing import CliRunner
 
 import ledgerd
+from ledger.cdr import read_record
 from ledger.util.time_units import DAY_MS
 from ledgerd.cli import ledgerctl
 from ledgerd.governance.levels.tally import date_of
 from ledgerd.node.api.levels import causes
+from ledgerd.node.api.views import find_transaction
 from tests.integration.api_node import MEMBER, NOW_MS, ApiNode
 from tests.integration.node.api.api_kit import AUTH, OWNER, PRIVATE, Api, call_record, serving
 from tests.integration.node.api.governance.kit import OTHER, adopt, governed_genesis, voters
@@ -67,7 +69,7 @@ CALLS = make_calls()
 
 
 @pytest.fixture
-async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
+async def chain(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Chain]:
     monkeypatch.setattr(causes, "SLICE_CALLS", 70)
     async with serving(tmp_path, ApiNode(genesis=governed_genesis(epoch_slots=100_000))) as api:
         first, second = voters(api, tmp_path)
@@ -76,8 +78,14 @@ async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
             status, answer = await api.post("/v1/ingest/kamailio", [call.cdr() for call in CALLS[start : start + 10]])
             assert status == 201, answer
             await api.node.tick(2)
-        await Chain(api, first, second, tmp_path).submit(OTHER, [call_record(1), call_record(2)])
-        yield api
+        chain = Chain(api, first, second, tmp_path)
+        await chain.submit(OTHER, [call_record(1), call_record(2)])
+        yield chain
+
+
+@pytest.fixture
+def api(chain: Chain) -> Api:
+    return chain.api
 
 
 def url_of(api: Api) -> str:
@@ -177,3 +185,29 @@ async def test_private_export_has_own_fields_for_its_owner_only(api: Api, tmp_pa
     ]
     assert list(csv.DictReader((out / "calls.csv").read_text().splitlines()))[1]["call_id"] == "'=call-1"
     assert "object store" in str((await run(api, "export", "memory://calls.csv", "--private")).exception)
+
+
+async def test_private_fields_belong_to_the_place_of_the_record(api: Api, chain: Chain, tmp_path: Path) -> None:
+    """In any order of places, a duplicate and a call that bypassed the vault get no other record's fields."""
+
+    async def find_own_places() -> list[tuple[str, int]]:
+        await api.node.settle()
+        exported = await run(api, "export", tmp_path / "calls.jsonl", "--counts", "any", "--force")
+        assert exported.exit_code == 0, exported.exception
+        rows = map(json.loads, (tmp_path / "calls.jsonl").read_text().splitlines())
+        return [(row["tx_id"], row["index"]) for row in rows if row["carrier"] == MEMBER]
+
+    originals = await find_own_places()
+    _, transaction = find_transaction(api.node, bytes.fromhex(originals[0][0]))
+    await chain.submit(MEMBER, [read_record(transaction.items[0]), call_record(3)])
+    places = await find_own_places()
+    expected = [*(("stored", f"=call-{call.number}") for call in CALLS), ("not stored", None), ("not stored", None)]
+    cases = 2 * list(zip(places, expected, strict=True))
+    Random(1).shuffle(cases)
+    wanted = [{"tx_id": tx_id, "index": index} for (tx_id, index), _ in cases]
+    _, answer = await api.post("/v1/records/private", {"records": wanted}, **OWNER)
+    assert [(fields["private"], fields["call_id"]) for fields in answer["records"]] == [result for _, result in cases]
+
+    for missing in ({"tx_id": originals[0][0], "index": 10}, {"tx_id": "0" * 64, "index": 0}):
+        status, _ = await api.post("/v1/records/private", {"records": [*wanted, missing]}, **OWNER)
+        assert status == 404
