@@ -77,8 +77,11 @@ def _describe_commit() -> str:
 
 
 def _describe_machine() -> str:
-    model = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
-    processor = model[1] if model else platform.machine()
+    cpu = dict(re.findall(r"^(model name|cpu family)\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE))
+    processor = cpu.get("model name", platform.machine())
+    # Virtual machines give one name to generations whose speeds differ threefold.
+    if "cpu family" in cpu:
+        processor += f", family {cpu['cpu family']}"
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     cores = len(os.sched_getaffinity(0))
     return f"{cores} cores ({processor}), {memory_gib:.0f} GiB of memory, Python {platform.python_version()}"
