@@ -1,6 +1,6 @@
 """Converts blocks, transactions and statuses to the JSON of the API."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import fields, is_dataclass
 from enum import Enum
 from typing import Any
@@ -181,7 +181,16 @@ def block_view(node: Backend, block: Block) -> schemas.Block:
 
 def find_transaction(node: Backend, tx_id: bytes) -> tuple[bytes, Transaction]:
     """Return a transaction, encoded and decoded. Raises NotFound, or StoreDamaged for invalid bytes."""
-    raw = node.store.body(tx_id)
+    return _decode_found(node, tx_id, node.store.body(tx_id))
+
+
+def find_transactions(node: Backend, tx_ids: Sequence[bytes]) -> Iterator[Transaction]:
+    """Yield transactions, reading small ones together. Raises as ``find_transaction`` does."""
+    for tx_id, raw in zip(tx_ids, node.store.bodies(tx_ids), strict=True):
+        yield _decode_found(node, tx_id, raw)[1]
+
+
+def _decode_found(node: Backend, tx_id: bytes, raw: bytes | None) -> tuple[bytes, Transaction]:
     if raw is None:
         raise NotFound("transaction not found on this node", where="tx_id", actual=tx_id, hint=missing_data_hint(node))
     try:

@@ -149,9 +149,9 @@ class Page:
         height = block.sealed.header.height
         after = self.end if self.end.height == height else Cursor(height, 0, -1)
         block_name = _name_of_block(store, height)
-        for position in range(after.transaction, len(block.body)):
-            item = block.body[position]
-            raw = store.body(item.tx_id)
+        items = block.body[after.transaction :]
+        bodies = store.bodies(item.tx_id for item in items)
+        for position, (item, raw) in enumerate(zip(items, bodies, strict=True), after.transaction):
             if raw is None:
                 raise StoreDamaged("the transaction is missing", where=item.tx_id.hex())
             first_index = after.record + 1 if position == after.transaction else 0

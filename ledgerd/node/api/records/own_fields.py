@@ -98,10 +98,12 @@ def _read_fields(node: Backend, places: Sequence[RecordPlace], vault: Vault) -> 
 
 def _find_positions(node: Backend, places: Sequence[RecordPlace]) -> Iterator[RecordPosition]:
     """Yield each place with its record's key. Raises NotFound."""
-    for tx_hex, of_transaction in groupby(places, key=attrgetter("tx_id")):
-        tx_id = views.parse_hex(tx_hex, TX_ID_BYTES, "tx_id")
-        _, transaction = views.find_transaction(node, tx_id)
-        indexes = [place.index for place in of_transaction]
+    indexes_by_transaction = [
+        (views.parse_hex(tx_hex, TX_ID_BYTES, "tx_id"), [place.index for place in adjacent])
+        for tx_hex, adjacent in groupby(places, key=attrgetter("tx_id"))
+    ]
+    transactions = views.find_transactions(node, [tx_id for tx_id, _ in indexes_by_transaction])
+    for (tx_id, indexes), transaction in zip(indexes_by_transaction, transactions, strict=True):
         records = [decode_record(views.encoded_record(transaction, index)) for index in indexes]
         calls = [(record.call_commitment, record.leg) for record in records]
         for key, index in zip(record_keys_of_calls(transaction.envelope.member_id, calls), indexes, strict=True):
