@@ -63,8 +63,8 @@ def test_national_number_and_missing_data_fail_the_verdict(node):
     assert "in national form" in (done := node.ctl("erase", NUMBER, "--verify")).stdout
     assert done.returncode == 1
     node.kill()
-    with (node.home / "node.toml").open("a") as config:
-        config.write('region = "GB"\n')
+    config = node.home / "node.toml"
+    config.write_text(config.read_text().replace('region = ""', 'region = "GB"'))
     node.succeed("erase", NUMBER, "--reason", "a letter from +44 7700 900123")
     node.succeed("erase", NUMBER, "--verify")
     assert files_with(node.home, "900123") == []

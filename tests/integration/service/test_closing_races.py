@@ -136,7 +136,7 @@ def test_an_incomplete_call_needs_confirmation(alpha):
 
 
 def test_a_call_that_waits_for_quality_reports_stops_the_closing(alpha, monkeypatch):
-    monkeypatch.setattr("ledgerd.agent.building.call_assembly.JoinTimeouts.report_wait_ms", lambda *_: 3_600_000)
+    monkeypatch.setattr("ledgerd.agent.building.call_assembly.JoinTimeouts.call_wait_ms", lambda *_: 3_600_000)
     send(alpha, END_S + 60, 30)
     send(alpha, END_S - 90, 0, sip_code="486")
     assert review(alpha) == (100, [])
