@@ -324,6 +324,7 @@ class Vault:
         known = {
             row.record_key: RecordPosition(row.record_key, row.tx_id, row.tx_index or 0) for row in rows if row.tx_id
         }
+        # Until the vault knows a record's transaction, its key has to suffice.
         return [values.get(each.record_key) if known.get(each.record_key, each) == each else None for each in positions]
 
     def find_complete(self, records: Sequence[tuple[int, bytes]]) -> set[bytes]:
