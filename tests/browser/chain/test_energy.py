@@ -62,10 +62,12 @@ def group(records: list[CallRecord], key: Callable[[CallRecord], str]) -> dict[s
 
 @pytest.fixture(scope="module")
 def chain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chain]:
-    """A node with about ten days of calls. Every fourth has no energy, even if it was answered."""
-    generated = generate_records(Traffic(7, time.time_ns() // 1_000_000 - 14 * DAY_MS, calls_per_hour=1))
+    """A node with about ten days of calls. Those of the first day and every fourth have no energy, even if answered."""
+    # From midnight, so that each day has the same calls whenever the tests run.
+    start_ms = (time.time_ns() // 1_000_000 // DAY_MS - 14) * DAY_MS
+    generated = generate_records(Traffic(7, start_ms, calls_per_hour=1))
     records = [
-        record if place % 4 else replace(record, energy=None)
+        record if place % 4 and record.setup_ms >= start_ms + DAY_MS else replace(record, energy=None)
         for place, record in enumerate(itertools.islice(generated, 240))
     ]
     with running_node(tmp_path_factory.mktemp("energy") / "data") as node:
@@ -158,9 +160,11 @@ async def test_member_page_shows_each_day_and_the_missed_slots(page: Page, chain
         scores = [r.quality.mean.mos_milli / 1000 for r in records if r.quality and r.quality.method.name == "G107"]
         mean = sum(scores) / len(scores) if scores else None
         assert (float(mos) if scores else None) == pytest.approx(mean, abs=0.0051)
-        amount, _, unit = energy.partition("\N{NO-BREAK SPACE}")
-        shown_wh = float(amount) / {"Wh": 1, "mWh": 1000}[unit] if unit else None
-        assert shown_wh == pytest.approx(expected_row(records)["energy_wh"], rel=0.0051)
+        if (expected_wh := expected_row(records)["energy_wh"]) is None:
+            assert energy == "\N{EN DASH}"
+        else:
+            amount, unit = energy.split("\N{NO-BREAK SPACE}")
+            assert float(amount) / {"Wh": 1, "mWh": 1000}[unit] == pytest.approx(expected_wh, rel=0.0051)
 
 
 async def test_member_page_works_without_the_records_table(page: Page, chain: Chain, faults: list[str]) -> None:
