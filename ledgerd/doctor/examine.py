@@ -8,14 +8,14 @@ from typing import Final
 
 from ledgerd.agent.sources.source_states import BEHIND_MS
 from ledgerd.base.runtime.clock import format_time
-from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.count_format import format_bytes, format_count
 from ledgerd.base.runtime.spool_gap import SpoolGap
 from ledgerd.cdr.platforms.questions import QUESTIONS
 from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE
 from ledgerd.doctor.answers import AgentAnswers, Answers, HealthAnswer, SettlementAnswers
 from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.connection_causes import with_known_causes
-from ledgerd.doctor.findings import DoctorFinding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
+from ledgerd.doctor.findings import DoctorFinding, Level, bad, duration_text, good, sort_findings, warn
 from ledgerd.doctor.job_findings import findings_of_jobs
 from ledgerd.doctor.level_findings import findings_of_levels
 from ledgerd.doctor.node_findings import findings_of_nodes
@@ -210,7 +210,7 @@ def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[DoctorFinding]:
             "calls are hard to find and erase"
         )
         yield warn("agent", about, what, todo)
-    room = f"{bytes_text(health.disk_free_bytes)} free"
+    room = f"{format_bytes(health.disk_free_bytes)} free"
     if health.status != "full" and not health.disks and health.disk_free_bytes < FREE_WARN_BYTES:
         level = bad if health.disk_free_bytes < FREE_BAD_BYTES else warn
         yield level("agent", about, room, "Free up disk space, or the agent will start refusing CDRs")

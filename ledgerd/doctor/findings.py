@@ -115,14 +115,6 @@ def duration_text(time_ms: int) -> str:
     return " ".join(parts[:2])
 
 
-def bytes_text(octets: int) -> str:
-    """Return a number of bytes with a binary unit."""
-    for unit, size in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
-        if abs(octets) >= size:
-            return f"{octets / size:.1f} {unit}"
-    return f"{octets} bytes"
-
-
 def megabytes_text(octets: int) -> str:
     """Return a number of bytes in MB, the unit of daily allowances."""
     return f"{octets / 1_000_000:,.1f} MB"

@@ -6,9 +6,9 @@ Source: docs/operate/runbook.md, "Run the doctor".
 from typing import Final
 
 from ledger.util.time_units import DAY_MS, HOUR_MS
-from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.count_format import format_bytes, format_count
 from ledgerd.base.runtime.disk_usage import DiskUsage
-from ledgerd.doctor.findings import DoctorFinding, Level, bad, bytes_text, duration_text, good, warn
+from ledgerd.doctor.findings import DoctorFinding, Level, bad, duration_text, good, warn
 
 GROWTH_KNOWN_MS: Final = HOUR_MS
 """Disk usage must be measured for this long to tell its growth, or the database's compactions would matter more."""
@@ -32,8 +32,8 @@ def check_disk(
     if disk.growth_bytes_per_day is not None and disk.grown_ms >= GROWTH_KNOWN_MS:
         estimate = disk.growth_bytes_per_day, f"based on file growth in the last {duration_text(disk.grown_ms)}"
     growth = max(0, estimate[0]) if estimate else 0
-    what = f"{bytes_text(disk.free_bytes)} free, {bytes_text(disk.store_bytes)} stored, "
-    what += f"growing by {bytes_text(growth)} a day {estimate[1]}" if estimate else "growth rate not known yet"
+    what = f"{format_bytes(disk.free_bytes)} free, {format_bytes(disk.store_bytes)} stored, "
+    what += f"growing by {format_bytes(growth)} a day {estimate[1]}" if estimate else "growth rate not known yet"
     days = disk.free_bytes // growth if growth else None
     if days is not None:
         what += f": full in {'more than ten years' if days > 3_650 else format_count(days, 'day')}"

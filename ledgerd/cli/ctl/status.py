@@ -5,7 +5,7 @@ from typing import Annotated, Any
 import typer
 
 from ledger.errors import LedgerError
-from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.count_format import format_bytes, format_count
 from ledgerd.cli.common.formatting import add_readable_times, format_time
 from ledgerd.cli.common.options import LOCAL_URL, Json, Urls, choose_urls
 from ledgerd.cli.common.output import escape_unprintable, print_columns, print_error, print_json, print_line
@@ -76,7 +76,7 @@ def _summary(facts: dict[str, Any]) -> dict[str, str]:
         lines["dead letters"] = f"{agent['dead_letters']:,}"
     lines["clock"] = f"{facts['clock_skew_ms']:+,} ms from its peers"
     if disk := facts["disk"]:
-        lines["disk"] = f"{disk['store_bytes'] / 1e9:,.1f} GB used, {disk['free_bytes'] / 1e9:,.1f} GB free"
+        lines["disk"] = f"{format_bytes(disk['store_bytes'])} used, {format_bytes(disk['free_bytes'])} free"
     if facts.get("first_height", 1) > 1:
         lines["first block"] = f"{facts['first_height']:,}" + (", fetching earlier ones" if facts["backfill"] else "")
     if export := facts.get("handing_on"):

@@ -18,7 +18,7 @@ from ledger.block import EMPTY_TOTALS, Certificate, CertificatePart, Header, Sea
 from ledger.errors import EncodingError
 from ledgerd.agent.sources.source_gaps import SourceGap
 from ledgerd.agent.sources.source_states import SourceState
-from ledgerd.base.runtime.count_format import format_count
+from ledgerd.base.runtime.count_format import format_bytes, format_count
 from ledgerd.base.runtime.disk_usage import DiskUsage
 from ledgerd.base.runtime.scrubber import ScrubStatus
 from ledgerd.base.schemas.governance import (
@@ -61,7 +61,7 @@ from ledgerd.doctor.answers import (
     summarize_headers,
 )
 from ledgerd.doctor.examine import examine, findings_of_agent
-from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, bytes_text, duration_text, worst_level
+from ledgerd.doctor.findings import CHECKS, DoctorFinding, Level, duration_text, worst_level
 from ledgerd.doctor.link_findings import check_endpoint
 from ledgerd.node.core.monitoring.node_status import ArchiveStatus, BackfillStatus, SyncState
 from ledgerd.node.core.monitoring.signing_monitor import SigningPermission
@@ -959,7 +959,7 @@ def test_no_numbers_and_words_are_too_strange(a: int, b: int, c: int, d: int, te
 def test_durations_sizes_and_counts_are_formatted_with_units() -> None:
     times = (0, 9_999, 10_000, 90_000, 3_600_000, 90_061_000)
     assert [duration_text(each) for each in times] == ["0 ms", "9999 ms", "10 s", "1 min 30 s", "1 h", "1 d 1 h"]
-    assert [bytes_text(each) for each in (5, 2048, 3 << 20, 5 << 29, 1 << 41)] == [
+    assert [format_bytes(each) for each in (5, 2048, 3 << 20, 5 << 29, 1 << 41)] == [
         "5 bytes",
         "2.0 KiB",
         "3.0 MiB",
