@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import batched, islice
 from pathlib import Path
@@ -303,8 +304,10 @@ class Demo:
         self.screen.say("all four nodes stopped")
 
     def audit(self) -> None:
-        for node in self.nodes:
-            status, said = self.verify("chain", node.place.data, "--since", self.head)
+        with ThreadPoolExecutor(len(self.nodes)) as pool:
+            audits = [pool.submit(self.verify, "chain", node.place.data, "--since", self.head) for node in self.nodes]
+        for node, audit in zip(self.nodes, audits, strict=True):
+            status, said = audit.result()
             self.screen.say(f"{node.name:<6} {said}")
             held(f"the audit of {node.name} passes", status == 0)
 

@@ -1,6 +1,8 @@
-"""Interrupts the scripts, and finds the processes that they leave running."""
+"""Runs and interrupts the scripts, and finds the processes that they leave running."""
 
+import asyncio
 import signal
+import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -9,7 +11,29 @@ from tempfile import TemporaryFile
 
 from harness.warm_start import start_speaking
 
-from tests.kits.waiting import wait_until
+from tests.kits.waiting import WAIT_S, wait_until
+
+
+async def run_unless_silent(
+    *words: str, environment: dict[str, str], silence_s: float = WAIT_S
+) -> subprocess.CompletedProcess[str]:
+    """Run a script that prints each of its steps. If it prints nothing for ``silence_s``, terminate it and fail.
+
+    A limit for the whole run would also end a script that is only slow, because other tests have the cores.
+    """
+    output = ""
+    with TemporaryFile() as log:
+        script = await asyncio.create_subprocess_exec(*words, env=environment, stdout=subprocess.PIPE, stderr=log)
+        try:
+            while line := await asyncio.wait_for(script.stdout.readline(), silence_s):
+                output += line.decode()
+        except TimeoutError:
+            script.terminate()  # Unlike a kill, this lets it stop its nodes.
+            raise AssertionError(f"no output for {silence_s:g} s after:\n{output}") from None
+        finally:
+            status = await script.wait()
+        log.seek(0)
+        return subprocess.CompletedProcess(words, status, output, log.read().decode())
 
 
 def interrupt(

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from harness.warm_start import run_program
 
-from tests.integration.project.script_kit import interrupt, left_running
+from tests.integration.project.script_kit import interrupt, left_running, run_unless_silent
 from tests.kits.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
@@ -36,11 +36,9 @@ def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_demo_completes_and_passes_all_checks(environment: dict[str, str]) -> None:
+async def test_demo_completes_and_passes_all_checks(environment: dict[str, str]) -> None:
     """Begun as anybody begins it; where the tests below need no more, they run copies."""
-    done = subprocess.run(
-        [sys.executable, *DEMO], env=environment, capture_output=True, text=True, timeout=120, check=False
-    )
+    done = await run_unless_silent(sys.executable, *DEMO, environment=environment)
     assert (done.stderr, done.returncode) == ("", 0)
     for words in (
         "kill -9 delta",
@@ -59,6 +57,13 @@ def test_demo_completes_and_passes_all_checks(environment: dict[str, str]) -> No
         "All checks passed",
     ):
         assert words in done.stdout
+
+
+async def test_a_script_that_hangs_is_terminated_and_fails_its_test(environment: dict[str, str]) -> None:
+    """The fixture finds the process by its last argument, if it is left running."""
+    hanging = (sys.executable, "-c", "import time; time.sleep(600)", environment["TMPDIR"])
+    with pytest.raises(AssertionError, match="no output for 1 s"):
+        await run_unless_silent(*hanging, environment=environment, silence_s=1)
 
 
 def test_two_carriers_settle_their_calls(environment: dict[str, str]) -> None:
