@@ -4,13 +4,14 @@ import asyncio
 import tempfile
 from collections import deque
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 
 from harness.local_processes import LocalNode
 
 from benchmarks.report import Figure
 from benchmarks.rigs.load import Load, percentile
-from benchmarks.rigs.processes import cpu_s, pid_of, running_cluster
+from benchmarks.rigs.processes import cpu_s, final_height_of, pid_of, running_cluster, wait_for_node
 from benchmarks.rigs.traffic import TRAFFIC_RECORDS, prepare_records, read_batches, sign_batches
 from benchmarks.rigs.widening import widen
 from benchmarks.scale import sized_s
@@ -59,12 +60,20 @@ def sign(cluster: Cluster, batches: Iterable[list[bytes]]) -> deque[tuple[bytes,
     return signed
 
 
+def _has_table_up_to(node: LocalNode, height: int) -> bool:
+    return int(node.client.get("/v1/records?limit=1")["to_height"]) >= height
+
+
 async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], window: int) -> list[Figure]:
     raws = sign_for(cluster, paths, TRAFFIC_RECORDS)
     load = Load(cluster, unfinal_records_max=window)
     before = [cpu_s(pid_of(node)) for node in nodes]
     took_s = await load.run(raws, seconds=LOAD_S)
     used_s = sum(cpu_s(pid_of(node)) for node in nodes) - sum(before)
+    # A node updates its table of records later, so a faster run would leave more of that work uncounted.
+    for node in nodes:
+        wait_for_node(node, partial(_has_table_up_to, node, final_height_of(node)))
+    complete_s = sum(cpu_s(pid_of(node)) for node in nodes) - sum(before)
     finality = load.finality_slots()
     if any(view.void for view in load.views):
         raise RuntimeError("records were void that should have counted")
@@ -77,7 +86,10 @@ async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path], 
             note=f"{load.final_records:,} records in {took_s:.1f} s",
         ),
         Figure(
-            "four_node_record_us", "CPU time of a record on each node", 1e6 * used_s / NODES / load.final_records, "us"
+            "four_node_record_us",
+            "CPU time of a record on each node, until it is in the table",
+            1e6 * complete_s / NODES / load.final_records,
+            "us",
         ),
         Figure("four_node_window", "records under way, at most", window, ""),
         Figure("four_node_cores", "cores that the nodes used", used_s / took_s, "cores"),
