@@ -65,7 +65,6 @@ PLATFORMS: Final = (
 SOURCES: Final = """
 [sources.asterisk]
 timezone = "UTC"
-join_wait_s = 0
 [sources.cucm-cdr]
 join_wait_s = 0
 [sources.mapped.3cx]
