@@ -16,6 +16,8 @@ HOST = "127.0.0.1"
 INVITE_CSEQ = 1
 SDP_PORT = 40_000
 """Nobody sends there: the calls are signalling only, but rtpengine has a session for each."""
+OPEN_CALLS_MAX = 50
+"""A busy machine slows the caller down. With more calls at once, the sockets would overflow and lose messages."""
 ENDED_WITHIN_S = 60.0
 """How much longer than planned SIPp may take."""
 
@@ -87,7 +89,10 @@ async def make_calls(folder: Path, proxy: Proxy, load: Load) -> None:
     callee.write_text(callee_scenario(body))
     common = ["-i", HOST, "-nostdin", "-trace_err"]
     answering = ["-sf", str(callee), "-p", str(proxy.callee_port), "-error_file", f"{callee}.log", *common]
+    # A busy proxy's workers may reorder messages, so the ACK may come after the BYE.
+    answering += ["-default_behaviors", "all,-abortunexp"]
     calling = ["-sf", str(caller), "-p", str(free_udp_port()), "-error_file", f"{caller}.log", *common]
+    calling += ["-l", str(OPEN_CALLS_MAX)]
     calling += ["-m", str(load.count), "-r", str(load.per_second), "-cid_str", f"{load.name}-%u@{HOST}", proxy.address]
     far = await Program.start("sipp", answering, folder / f"{load.name}-callee.log")
     try:
@@ -141,11 +146,11 @@ def callee_scenario(body: str) -> str:
     return _scenario(
         '<recv request="INVITE"/>',
         f'<send retrans="500">{answer}</send>',
-        '<recv request="ACK"/>',
+        '<recv request="ACK" optional="true"/>',
         '<recv request="BYE"/>',
         f"<send>{ended}</send>",
-        # A BYE that comes again, because our answer was lost, is answered again.
-        '<timewait milliseconds="1000"/>',
+        # A BYE is repeated for up to 32 s if our answer was lost (RFC 3261, Timer J).
+        '<timewait milliseconds="32000"/>',
     )
 
 
