@@ -133,7 +133,7 @@ class CallVerification:
         self._member_id = member_id
         self._locate_user = locate_user
         self._on_arrival = on_arrival
-        self._alarms = MismatchAlarms(raise_alarm, self._current_numbering, self._has_all_reports, self._ask_member)
+        self._alarms = MismatchAlarms(raise_alarm, self._has_all_reports, self._ask_member)
         self._counted: TTLCache[bool] = TTLCache(COUNTED_MAX)
         self._reports = ReportQueue()
         self._is_leaving = self._was_paused = False

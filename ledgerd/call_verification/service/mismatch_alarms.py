@@ -5,6 +5,7 @@ Source: docs/develop/api.md, "Call verification".
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -13,13 +14,12 @@ from ledgerd.base.runtime.clock import now_ms, steady_ms
 from ledgerd.base.runtime.logs import get_log
 from ledgerd.call_verification.alarms import NOT_ARRIVED, Alarm
 from ledgerd.call_verification.messages import ConfirmationStatus, NumberAnswer, NumberQuestion
-from ledgerd.call_verification.numbering import Numbering
 from ledgerd.call_verification.numbers import callee_tag_of
 from ledgerd.call_verification.question_batches import OnAnswer
-from ledgerd.call_verification.sent_calls import CallMismatch
+from ledgerd.call_verification.sent_calls import CallMismatch, SentCall
 
-STATUS_S: Final = 1.0
-"""How long the callee's carrier may take to say that a number is ported."""
+REPORT_S: Final = 0.5
+"""How long the report of an arrival may follow a member's answer: reports are sent in batches, four times a second."""
 SILENT_MS: Final = 60_000
 """The least time between two alarms about a member that has never reported an arrival.
 
@@ -33,16 +33,11 @@ class MismatchAlarms:
     def __init__(
         self,
         raise_alarm: Callable[[Alarm], object],
-        numbering: Callable[[], Numbering],
         has_all_reports: Callable[[str], bool],
         ask: Callable[[str, NumberQuestion, OnAnswer], None],
     ) -> None:
-        """numbering: returns who serves which numbers now. ask: asks a member about one of its numbers.
-
-        has_all_reports: returns whether no report of a member was lost.
-        """
+        """has_all_reports: returns whether no report of a member was lost. ask: asks a member about a number."""
         self._raise_alarm = raise_alarm
-        self._numbering = numbering
         self._has_all_reports = has_all_reports
         self._ask = ask
         self._reporting: set[str] = set()
@@ -63,7 +58,7 @@ class MismatchAlarms:
             return
         call = mismatch.call
         is_lost = mismatch.kind == NOT_ARRIVED
-        if is_lost and not (self._has_all_reports(call.member_id) and self._has_all_reports(call.also_id)):
+        if is_lost and not self._is_missing(call):
             return
         alarm = Alarm(
             mismatch.kind,
@@ -76,30 +71,40 @@ class MismatchAlarms:
             call_id=call.call_id,
         )
         if is_lost:
-            self._ask_before_alarm(alarm)
+            self._ask_before_alarm(alarm, call)
         else:
             self._log_and_raise(alarm)
 
-    def _ask_before_alarm(self, alarm: Alarm) -> None:
-        """Raise an alarm unless the carrier of the called number says that calls to it may arrive at other networks."""
-        held = self._numbering().holder_of(alarm.callee)
-        is_settled = False
+    def _is_missing(self, call: SentCall) -> bool:
+        """Return whether no member has reported a call's arrival, and no such report can have been lost."""
+        return not call.arrived_ms and self._has_all_reports(call.member_id) and self._has_all_reports(call.also_id)
 
-        def settle(answer: NumberAnswer | None = None) -> None:
-            nonlocal is_settled
-            if not is_settled and (answer is None or answer.statement is not ConfirmationStatus.ELSEWHERE):
-                self._raise_not_arrived(alarm)
-            is_settled = True
+    def _ask_before_alarm(self, alarm: Alarm, call: SentCall) -> None:
+        """Raise an alarm once each member that may get a call has answered, and none says that the number is ported.
 
-        asyncio.get_running_loop().call_later(STATUS_S, settle)
-        if held is not None:
-            self._ask(held.member_id, NumberQuestion(alarm.callee, callee_tag_of(""), None), settle)
+        A stalled node reports no arrivals either, so silence proves nothing. A node answers only after it has read its
+        proxies' requests.
+        """
+        members = {call.member_id, call.also_id} - {""}
+        awaited = set(members)
 
-    def _raise_not_arrived(self, alarm: Alarm) -> None:
-        """Raise an alarm for a call that did not arrive.
+        def on_answer(member_id: str, answer: NumberAnswer) -> None:
+            if answer.statement is ConfirmationStatus.ELSEWHERE:
+                return
+            awaited.remove(member_id)
+            if not awaited:
+                asyncio.get_running_loop().call_later(REPORT_S, self._raise_not_arrived, alarm, call)
+
+        for member_id in members:
+            self._ask(member_id, NumberQuestion(call.callee, callee_tag_of(""), None), partial(on_answer, member_id))
+
+    def _raise_not_arrived(self, alarm: Alarm, call: SentCall) -> None:
+        """Raise an alarm for a call that is still missing.
 
         If the callee's carrier has never reported any arrival, there is at most one such alarm a minute.
         """
+        if not self._is_missing(call):
+            return
         member_id = alarm.member_id
         time_ms = steady_ms()
         if member_id not in self._reporting:

@@ -5,11 +5,13 @@ from itertools import product
 
 import pytest
 
+from ledgerd.call_verification.registrations import UserLocation
 from ledgerd.call_verification.sent_calls import ARRIVAL_MS, REPEAT_MS
 from ledgerd.call_verification.service import call_verification, direct_calls, mismatch_alarms, user_subscriptions
 from ledgerd.call_verification.service.call_verification import CallVerification
 from ledgerd.call_verification.service.user_subscriptions import UserSubscriptions
 from tests.integration.node.api.calls.calls_kit import ALFA, BRAVO, NUMBERS, Wire
+from tests.kits.waiting import until
 
 BEGAN_MS, TALK_MS, STALL_MS = 1_798_761_600_000, 20_000, 7_000
 
@@ -21,7 +23,7 @@ class Carriers:
         self.now_ms, self.alarms, self.nodes = BEGAN_MS, [], {}
         for module, clock in product((call_verification, direct_calls, user_subscriptions), ("now_ms", "steady_ms")):
             monkeypatch.setattr(module, clock, lambda: self.now_ms)
-        monkeypatch.setattr(mismatch_alarms, "STATUS_S", 0)
+        monkeypatch.setattr(mismatch_alarms, "REPORT_S", 0)
         for name in ("alfa", "bravo"):
             self.nodes[name] = CallVerification(
                 Wire(name, self.nodes),
@@ -71,7 +73,44 @@ async def test_both_users_get_the_duration_that_the_proxy_measured(carriers, is_
 async def test_call_to_a_users_address_need_not_arrive_at_a_proxy(carriers, is_located, alarms):
     carriers.alfa.on_call_answered(carriers.alfa.announce(ALFA, BRAVO, "call", is_located=is_located).call_handle)
     await carriers.let_pass(ARRIVAL_MS)
+    await until(lambda: is_located or carriers.alarms)
     assert [alarm.kind for alarm in carriers.alarms] == alarms
+
+
+@pytest.mark.parametrize("is_roaming", [True, False])
+@pytest.mark.parametrize("has_arrived", [True, False])
+async def test_alarm_waits_for_a_stalled_node_of_the_callee(carriers, monkeypatch, has_arrived, is_roaming):
+    """After the stall, the node answers the question first, and reports the arrival with its next batch."""
+    alfa, bravo = carriers.alfa, carriers.bravo
+    callee = BRAVO
+    if is_roaming:  # Alfa serves the number, and answers at once. The user is registered at bravo.
+        callee = f"{ALFA[:-1]}1"
+        monkeypatch.setattr(alfa, "_locate_user", lambda _number: UserLocation("sip:a@bravo", "bravo", 1 << 50, True))
+    ask, answered = alfa.messenger.ask, set()
+
+    def ask_then_report(member_id, question, on_answer):
+        def answer_then_report(answer):
+            on_answer(answer)
+            carriers.nodes[member_id].do_periodic_work()
+            answered.add(member_id)
+
+        ask(member_id, question, answer_then_report)
+
+    monkeypatch.setattr(alfa.messenger, "ask", ask_then_report)
+    alfa.messenger.is_hanging = True
+    call = alfa.announce(ALFA, callee, "call").call_handle
+    alfa.on_call_answered(call)
+    await carriers.let_pass(ARRIVAL_MS)
+    await carriers.let_pass(STALL_MS)
+    assert carriers.alarms == []
+
+    if has_arrived:
+        await bravo.verdict(bravo.incoming_call(ALFA, callee, "call", call))
+    (answer_question,) = alfa.messenger.waiting
+    answer_question()
+    await until(lambda: answered == ({"alfa", "bravo"} if is_roaming else {"bravo"}))
+    await carriers.let_pass(0)
+    assert [alarm.kind for alarm in carriers.alarms] == ([] if has_arrived else ["call-not-arrived"])
 
 
 @pytest.mark.parametrize("is_rerouted", [True, False])
