@@ -2,8 +2,9 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from ledgerd.base.tables.amount_grammar import (
@@ -40,6 +41,8 @@ CURRENCY_SIGNS: Final = {
     "A$": "AUD", "C$": "CAD", "S$": "SGD", "$": "USD", "£": "GBP",
 }  # fmt: skip
 """In the order in which they are looked for: a sign comes before those that it contains."""
+CACHED_CELLS: Final = 16_384
+"""Choosing the columns of a table reads each cell many times, so the results for this many cells are kept."""
 _NUMBERS: Final = {separator: re.compile(number_pattern(separator)) for separator in ".,"}
 
 
@@ -70,11 +73,12 @@ class WrittenAmount(NamedTuple):
 
     number: str
     """Without sign, currency and unit."""
-    readings: dict[str, Decimal]
+    readings: Mapping[str, Decimal]
     """The value by decimal separator. ``1,234`` has two, and ``0,125`` one."""
     is_percentage: bool
 
 
+@lru_cache(CACHED_CELLS)
 def parse_cell(text: str, letters: str = "") -> WrittenAmount | None:
     """Return the amount in a cell; None if it is none. letters: see ``find_unit_letters``."""
     match = re.fullmatch(amount_pattern(letters), text.strip())

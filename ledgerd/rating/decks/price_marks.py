@@ -8,10 +8,11 @@ Source: docs/settle/rate-decks.md, "Columns".
 import re
 from collections import Counter
 from collections.abc import Collection, Sequence
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from ledgerd.base.tables.amount_grammar import UNIT_LETTERS, amount_pattern
-from ledgerd.base.tables.amounts import find_currency
+from ledgerd.base.tables.amounts import CACHED_CELLS, find_currency
 from ledgerd.rating.decks.increments import RateUnit, find_stated_unit
 
 _PER: Final = re.compile(r"/|\b(?:per|pro|par|por)\b", re.IGNORECASE)
@@ -59,6 +60,7 @@ class PriceMarks(NamedTuple):
         return fits_time and (self.is_in_cents == unit.is_in_cents or not states_size)
 
 
+@lru_cache(CACHED_CELLS)
 def read_marks(cell: str) -> PriceMarks:
     """Return the marks of a price; none if the cell has no amount."""
     parts = re.fullmatch(amount_pattern(UNIT_LETTERS), cell.strip())
