@@ -1,6 +1,6 @@
 // Forms that make the settlement service sign something.
 
-import { fetchJson } from "../lib/api.js";
+import { fetchJson, isServed, serviceUrl } from "../lib/api.js";
 import { field } from "../lib/components.js";
 import { zoneSelect } from "../lib/controls.js";
 import { h, resumeFocus, setContent } from "../lib/dom.js";
@@ -165,7 +165,9 @@ export async function runForm(form, action) {
   setContent(status, h("p", { class: "soft" }, "Working… This takes a few seconds."));
   const promise = status.firstChild;
   const timer = setInterval(async () => {
-    const { sync } = pendingSteps ? await fetchJson("v1/status").catch(() => ({})) : {};
+    // The service's own pages belong to no chain, and have no status.
+    const isChainPage = Boolean(serviceUrl()) || !isServed();
+    const { sync } = pendingSteps && isChainPage ? await fetchJson("v1/status").catch(() => ({})) : {};
     promise.textContent = `Still working… ${["alone", "stalled"].includes(sync?.state) ? STALLED : DELAYED}`;
   }, USUAL_MS);
   try {
