@@ -390,8 +390,11 @@ async def test_last_vote_is_named_after_a_return_to_earlier_rules(chain: Chain) 
         await adopt(chain.second, await chain.first.propose("upgrade", "propose", "--set", f"heartbeat_slots={slots}"))
     results = await chain.results()
     assert (results["vote_height"], results["levels"][0]["adopted_height"]) == (heights[2], heights[2])
+    bisect = level_history.StoredVotes._bisect
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(level_history.StoredVotes, "_find_other_rules", lambda *_: None)
+        # Which of the two votes bisection finds depends on their heights, and so on the machine's speed.
+        patch.setattr(level_history.StoredVotes, "_bisect", lambda votes, low, _: bisect(votes, low, heights[0] + 1))
         assert (await chain.sign_report(MONTH, "--out", chain.directory)).exit_code == 0
     status, said = await chain.verify("report", chain.directory / f"{MEMBER}-{MONTH}.json", chain.url)
     assert (status, "names a different vote" in said) == (1, True), said
