@@ -3,6 +3,7 @@
 import asyncio
 from datetime import timedelta
 
+import pytest
 from playwright.async_api import expect
 
 from tests.browser.kit import BROWSER
@@ -69,15 +70,21 @@ WAIT_FOR_A_STEP = """async () => {
 }"""
 
 
-async def test_a_form_says_why_its_step_is_not_confirmed(alpha, page, faults):  # noqa: F811
-    """With the partner offline, the chain stalls, and the form stops promising a few seconds."""
+@pytest.mark.parametrize(
+    ("path", "explanation"), [("/chains/beta-own/", "the partner is offline"), ("/", "taking longer than usual")]
+)
+async def test_a_form_says_why_its_step_is_not_confirmed(alpha, page, faults, path, explanation):  # noqa: F811
+    """With the partner offline, the chain stalls, and the form stops promising a few seconds.
+
+    The service's own pages belong to no chain, and must not request a status.
+    """
     await page.clock.install()
-    await page.goto(alpha.carrier.api_url)
+    await page.goto(alpha.carrier.api_url + path)
     await expect(page.get_by_label("Token")).to_be_visible()
     await page.route("**/v1/status", lambda route: route.fulfill(json={"sync": {"state": "stalled"}}))
     await page.evaluate(WAIT_FOR_A_STEP)
     form = page.get_by_role("form", name="A step")
     await expect(form).to_contain_text("a few seconds")
     await page.clock.fast_forward(15_000)
-    await expect(form).to_contain_text("the partner is offline")
+    await expect(form).to_contain_text(explanation)
     faults[:] = [fault for fault in faults if "401" not in fault]
