@@ -121,6 +121,7 @@ class ScriptedAudio:
         is_held: it sends nothing, not even RTCP.
         sent: the RTP packets that it has sent, including those lost on their way.
         received: the RTP packets that it has heard.
+        stalled_s: how much audio it has left out because this process was stalled.
         ignored: the SSRCs whose packets are not counted in ``received``.
     """
 
@@ -131,6 +132,7 @@ class ScriptedAudio:
         self.is_held = False
         self.sent = 0
         self.received = 0
+        self.stalled_s = 0.0
         self.ignored: set[bytes] = set()
         self._codec = codec
         self._script = script
@@ -169,7 +171,9 @@ class ScriptedAudio:
                 self._send_report(at_s, stamp)
             await asyncio.sleep(started_s + at_s + PTIME_S - time.monotonic())
             # After a stall the phone skips ahead, because late packets would be a fault that is not in the script.
-            tick = max(tick + 1, int((time.monotonic() - started_s) / PTIME_S) - 1)
+            skipped_ticks = max(0, int((time.monotonic() - started_s) / PTIME_S) - tick - 2)
+            self.stalled_s += skipped_ticks * PTIME_S
+            tick += 1 + skipped_ticks
 
     def read(self, at_s: float) -> None:
         """Count the packets that have arrived."""

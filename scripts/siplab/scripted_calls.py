@@ -77,6 +77,8 @@ class HeardCall(NamedTuple):
     call_id: str
     caller_missed_percent: float
     callee_missed_percent: float
+    stalled_s: float
+    """The most audio that one of them has left out because this process was stalled."""
 
 
 class _Phone(Endpoint):
@@ -185,7 +187,7 @@ async def place_baresip_call(
         contact = uri_of(invite.one("Contact"))
         await callee.bye(Dialog(call_id, ack.one("To"), ack.one("From"), contact, invite.all("Record-Route")))
         callee.audio.read(script.talk_s)
-        return HeardCall(call_id, 0, callee.audio.skipped_percent())
+        return HeardCall(call_id, 0, callee.audio.skipped_percent(), callee.audio.stalled_s)
 
 
 async def place_call(
@@ -207,7 +209,8 @@ async def place_call(
         hanging_up = asyncio.create_task(ending.bye(dialog))
         other.respond(await other.next_request(), 200)
         await hanging_up
-        return HeardCall(near.call_id, _missed_percent(caller, callee), _missed_percent(callee, caller))
+        stalled_s = max(caller.audio.stalled_s, callee.audio.stalled_s)
+        return HeardCall(near.call_id, _missed_percent(caller, callee), _missed_percent(callee, caller), stalled_s)
 
 
 def _missed_percent(listener: _Phone, speaker: _Phone) -> float:

@@ -29,6 +29,9 @@ pytestmark = NEEDS_PROGRAMS
 PROXY = Path(__file__).with_name("plain_proxy.cfg")
 LOOPBACK = "127.0.0.1"
 LOSS_PERCENT = 12
+STALL_MAX_S = 0.2
+"""After a longer stall, a relay lacks more packets than the loss explains, and the side is rightly unknown."""
+ATTEMPTS = 4
 SENDS_BADLY = AudioScript(loss_before_percent=LOSS_PERCENT)
 HEARS_BADLY = AudioScript(loss_after_percent=LOSS_PERCENT)
 ALPHA, BETWEEN, BETA, UNKNOWN = "our_side", "between", "their_side", "unknown_side"
@@ -125,7 +128,7 @@ async def start_member(stack, folder, node, port, next_hop=0):
 
 
 async def place_calls(stack, folder, alpha, beta):
-    """Return the Call-ID of each case."""
+    """Return the Call-IDs of each case's attempts. A call is made again if its phones could not follow the script."""
     caller, callee = own_places()
     lossy_callee = Place(callee.host[:-1] + "9")
     first, link, second = ((LOOPBACK, free_udp_port()) for _ in range(3))
@@ -145,7 +148,13 @@ async def place_calls(stack, folder, alpha, beta):
     async def place(index, case):
         await asyncio.sleep(0.2 * index)
         places = caller, lossy_callee if case.is_lossy_between else callee
-        return (await place_call(first, places, case.script, callee_proxy=second)).call_id
+        call_ids = []
+        for _ in range(ATTEMPTS):
+            heard = await place_call(first, places, case.script, callee_proxy=second)
+            call_ids.append(heard.call_id)
+            if heard.stalled_s <= STALL_MAX_S:
+                break
+        return call_ids
 
     return dict(
         zip(CASES, await asyncio.gather(*map(place, range(len(CASES)), CASES.values(), strict=True)), strict=True)
@@ -159,14 +168,14 @@ async def test_loss_is_located_and_no_member_is_wrongly_named(tmp_path):
         ctl(beta, "trunks", "add", "alpha", LOOPBACK)
         wait_for_setup(alpha, beta)
         first_day = date_of(wall_ms() // 86_400_000)
-        call_ids = await place_calls(stack, tmp_path, alpha, beta)
+        attempts = await place_calls(stack, tmp_path, alpha, beta)
 
         def count_pairs():
             return alpha.client.pairs(from_=first_day)["partners"][0]["counts"]["methods"].get("call_id")
 
-        await waiting.until(lambda: count_pairs() == len(CASES), pause_s=0.5)
+        await waiting.until(lambda: count_pairs() == sum(map(len, attempts.values())), pause_s=0.5)
         calls = {}
-        for name, call_id in call_ids.items():
+        for name, (*_, call_id) in attempts.items():
             (record,) = alpha.client.find(call_id=call_id)
             (calls[name],) = alpha.client.record_pairs(record["tx_id"], record["index"])
     # On a busy machine, delay can make any call bad, and then has no side.
