@@ -51,7 +51,7 @@ OPTIONAL = {
         *("*/data/spool/cursor *", "*/data/spool/id *", "*/data/spool/*1.seg remove"),
         "*/carrier.format remove",
         # A restore writes it, and an empty one counts as present.
-        *("*/node.has-data remove", "*/node.has-data empty"),
+        *("backup of a node node/node.has-data remove", "backup of a node node/node.has-data empty"),
     ],
     "catches up from the chain or the vault": ["*/calls.duckdb age", "*/beta/settlement age", "*/beta/agent age"],
     "need not exist, and nothing else records that it did": [
